@@ -1,1 +1,4 @@
-"""Measurements beside the peers that are installed. `bench/run NAME` prints a table, `--json` one object per figure."""
+"""Benchmarks that compare Shoal with Docker and other reference tools, if they are installed.
+
+`bench/run NAME` runs the module of that name and prints a table, or one JSON object per result with `--json`.
+"""

@@ -1,4 +1,4 @@
-"""The Membership of a node whose place never changes: one manager, by its UNIX socket."""
+"""Provides a fixed Membership for simulated workers: one manager, reached through its UNIX socket."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from common.wire import MembershipUpdate as MembershipMessage
 
 
 class StaticMembership:
-    """See worker/session/base.py."""
+    """Implements the Membership protocol of worker/session/base.py."""
 
     def __init__(self, node_id: str, socket: Path) -> None:
         self.node_id = node_id
@@ -31,7 +31,7 @@ class StaticMembership:
         return None
 
     def data_path(self) -> str:
-        return "192.0.2.1"  # so that its containers are others' peers
+        return "192.0.2.1"  # makes its containers peers of other nodes
 
     def apply_update(self, message: MembershipMessage) -> None: ...
 

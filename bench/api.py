@@ -1,4 +1,4 @@
-"""Requests per second of GET /containers/json with 100 running containers, over one kept-alive connection."""
+"""Measures requests per second of GET /containers/json with 100 running containers, over one keep-alive connection."""
 
 from __future__ import annotations
 

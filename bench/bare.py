@@ -1,4 +1,4 @@
-"""conmon and crun alone, on the bundle of a container that the daemon made: the floor under its start."""
+"""Runs conmon and crun directly on a bundle that the daemon created, as the lower bound for container start time."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from worker.runtime import workaround
 
 
 class BorrowedBundle:
-    """A running container lends its root file system, its network namespace and its config.json."""
+    """Borrows the root file system, network namespace and config.json of a running container."""
 
     def __init__(self, ours: BenchDaemon, state: Path) -> None:
         self._daemon = ours
@@ -41,7 +41,7 @@ class BorrowedBundle:
         shutil.rmtree(self._directory, ignore_errors=True)
 
     def time_create_start(self, count: int = 1) -> float:
-        """Milliseconds until so many containers of the lent bundle run, started at once; they are removed afterwards."""
+        """Return the milliseconds to start `count` containers concurrently. They are removed afterward."""
         ids = [self._copy_bundle() for _ in range(count)]
         taken = asyncio.run(self._time_starts(ids))
         for id in ids:
@@ -73,7 +73,7 @@ class BorrowedBundle:
             await asyncio.to_thread(self._start_with_conmon, id, self._directory / id, [*before, self._runtime])
 
     def _start_with_conmon(self, id: str, folder: Path, program: list[str]) -> None:
-        """Start conmon, wait until it reports the container's pid, and let that run."""
+        """Start conmon, wait for it to report the container's pid, and start the container."""
         read, write = os.pipe()
         command = ["conmon", "--api-version", "1", "--cid", id, "--cuuid", id, "--name", id, "--full-attach"]
         command += ["--runtime", program[0], "--bundle", str(folder), "--socket-dir-path", str(folder)]

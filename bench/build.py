@@ -1,7 +1,7 @@
-"""How long a build of five steps of `RUN true` takes, made anew and from the cache, beside dockerd's.
+"""Measures a build of five `RUN true` steps, uncached and cached, compared with dockerd.
 
-From the cache most of the time is the client's. The floors say how much: Docker's client against a server that answers at once, and
-buildx doing nothing but tell its version. `build_cached_api_ms` is without any client's start.
+A cached build is dominated by the client. The floor results show by how much: Docker's client against a stub server, and `buildx
+version`. `build_cached_api_ms` excludes client startup.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def main() -> list[BenchResult]:
 
 
 def _build_args(number: object = "warm") -> tuple[str, ...]:
-    """Another `number` is another build."""
+    """Return the build arguments. A new `number` causes a cache miss."""
     return "build", "-q", "--build-arg", f"number={number}", "."
 
 
@@ -94,7 +94,7 @@ def _measure_buildx(run: BuildClients, peers: list[BenchDaemon]) -> list[BenchRe
 
 
 class _StubBuildHandler(BaseHTTPRequestHandler):
-    """Reads a context, and names an image."""
+    """Discards the build context and immediately responds with an image id."""
 
     protocol_version = "HTTP/1.1"
 

@@ -1,4 +1,4 @@
-"""The clients that build, as users start them, and figures of them."""
+"""Runs and times the command-line clients for the build benchmarks."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _TMPFS = Path("/dev/shm")
 
 
 class BuildClients:
-    """Each method runs one command in `folder` against the daemon at `url`, and returns its milliseconds."""
+    """Each method runs one command in `project_dir` against the daemon at `url`, and returns the milliseconds it took."""
 
     def __init__(self, top: Path) -> None:
         self.project_dir = top / "project"
@@ -30,7 +30,7 @@ class BuildClients:
         return self._time_command(["docker", *words], DOCKER_HOST=url, DOCKER_BUILDKIT="0")
 
     def time_docker(self, url: str, *words: str) -> float:
-        """With its plugins buildx and compose."""
+        """Run docker with BuildKit and the buildx and compose plugins."""
         return self._time_command(["docker", *words], DOCKER_HOST=url, DOCKER_BUILDKIT="1")
 
     def time_shoal(self, url: str, *words: str) -> float:
@@ -48,7 +48,7 @@ class BuildClients:
 
 @contextmanager
 def build_clients() -> Iterator[BuildClients]:
-    """With an empty folder in memory."""
+    """Provide clients with an empty project directory in memory."""
     with tempfile.TemporaryDirectory(dir=_TMPFS, prefix="shoal-bench-") as top:
         yield BuildClients(Path(top))
 
@@ -58,7 +58,7 @@ def has_plugin(name: str) -> bool:
 
 
 def comparison_ms(name: str, value: float, peer: str, theirs: Sequence[float]) -> BenchResult:
-    """Milliseconds; `theirs` is empty where the peer is not installed."""
+    """Return a result in milliseconds, with the reference's value. `theirs` is empty if the reference is not installed."""
     return BenchResult(
         name=name, value=value, unit="ms", peer=peer if theirs else "", peer_value=next(iter(theirs), None)
     )

@@ -1,7 +1,8 @@
-"""How fast changes of an overlay network are everywhere, and what an endpoint on one costs a task's start.
+"""Measures how fast overlay network changes propagate, and how much an overlay endpoint adds to task startup.
 
-`task_start_overlay`: from a task's creation until it runs, with and without an overlay network, on one node. `gone_everywhere`: from the
-answer to the removal of a service until no container on any of three hosts is told its name, nor reaches its address.
+`task_start_overlay` is the time from a task's creation until it runs, with and without an overlay network, on one node.
+`gone_everywhere` is the time from the response to a service removal until no container on three hosts can resolve its name or
+reach its VIP.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from tests.joins.probes import Probes
 
 ROUNDS = 15
 WAIT_TIMEOUT = 60.0  # seconds
-NETWORK = "mesh"  # one that tests/joins knows
+NETWORK = "mesh"  # a name that tests/joins recognizes
 
 
 def main() -> list[BenchResult]:
@@ -38,11 +39,9 @@ def main() -> list[BenchResult]:
 
 
 def _measure_starts(client: ApiClient) -> tuple[float, float]:
-    """Milliseconds from a task's creation to its running: on an overlay network, and on none of the cluster's; medians."""
+    """Return the median milliseconds from task creation to running, with and without an overlay network."""
     network = client.post("/networks/create", {"Name": NETWORK, "Driver": "overlay"})["Id"]
-    client.post(
-        "/services/create", _service_spec("stays", [network])
-    )  # the network is realised on the node all the time
+    client.post("/services/create", _service_spec("stays", [network]))  # keeps the network set up on the node
     poll_until(lambda: _has_running_task(client, "stays"), WAIT_TIMEOUT)
     taken: dict[bool, list[float]] = {True: [], False: []}
     for number in range(ROUNDS + 1):
@@ -50,7 +49,7 @@ def _measure_starts(client: ApiClient) -> tuple[float, float]:
             taken[overlay].append(
                 _time_task_start(client, f"bench{number}{overlay}".lower(), [network] if overlay else [])
             )
-    return median(taken[True][1:]), median(taken[False][1:])  # without the first ones
+    return median(taken[True][1:]), median(taken[False][1:])  # skip the warm-up round
 
 
 def _time_task_start(client: ApiClient, name: str, networks: list[str]) -> float:
@@ -63,7 +62,7 @@ def _time_task_start(client: ApiClient, name: str, networks: list[str]) -> float
 
 
 def _measure_removals(made: ClusterLab) -> tuple[float, float]:
-    """Milliseconds until the name is gone from, and the address beyond the reach of, all; medians."""
+    """Return the median milliseconds until no container resolves the name, and until none reaches the VIP."""
     made.cluster.ask("network", "create", "-d", "overlay", "--attachable", "--internal", NETWORK)
     for number, host in enumerate(made.hosts):
         host.docker("run", "-d", "--name", f"guest{number}", "--network", NETWORK, IMAGE, *SLEEP)

@@ -1,4 +1,4 @@
-"""How long the command line takes, beside Docker's client against the same daemon: what is asked for often, and a whole container."""
+"""Measures common CLI commands and a full container run, compared with Docker's client against the same daemon."""
 
 from __future__ import annotations
 

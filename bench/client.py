@@ -1,4 +1,4 @@
-"""A small client of the Docker Engine API over a UNIX socket, the same for Shoal and its peers: one kept-alive connection."""
+"""Provides a minimal Docker Engine API client for any daemon, over one keep-alive connection to a UNIX socket."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.harness.api import UnixHttpConnection
 
 
 class ApiClient:
-    """Raises RuntimeError with the answer where a request fails. A manager's own socket knows no `version`."""
+    """Raises RuntimeError with the response if a request fails. Pass an empty `version` for a manager's own socket."""
 
     def __init__(self, path: Path, version: str = "1.41", *, timeout: float = 300) -> None:
         self._connection = UnixHttpConnection(path, timeout)
@@ -37,7 +37,7 @@ class ApiClient:
         self._request("POST", "/images/load?quiet=1", archive.read_bytes(), "application/x-tar")
 
     def build(self, context: bytes) -> None:
-        """By the classic endpoint, of a tar archive."""
+        """Build a tar context through the classic endpoint."""
         told = self._request("POST", "/build?q=1", context, "application/x-tar")
         if b'"error"' in told:
             raise RuntimeError(f"POST /build: {told[-300:]!r}")
@@ -59,7 +59,7 @@ class ApiClient:
 
 
 def poll_until(condition: Callable[[], bool], seconds: float = 300) -> float:
-    """Poll, with pauses three times as long as a poll takes, until `condition()`; return when the last poll began."""
+    """Poll until `condition()` is true, and return the start time of the last poll. Each pause is three times a poll's duration."""
     deadline = time.monotonic() + seconds
     while True:
         begin = time.monotonic()

@@ -1,4 +1,4 @@
-"""The store over the Raft log of a single node, with fsync: how long a lone commit takes, how many a second many make."""
+"""Measures commit latency and throughput of the store on a single-node Raft log, with fsync."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from manager.raft.log import RaftLog
 from manager.store.base import Put
 from manager.store.store import StateStore, open_store
 
-SEQUENTIAL_COMMITS = 500  # commits, one after the other
+SEQUENTIAL_COMMITS = 500
 PROPOSERS = 512
-COMMITS_PER_PROPOSER = 40  # commits of each proposer
+COMMITS_PER_PROPOSER = 40
 
 
 def main() -> list[BenchResult]:
@@ -41,7 +41,7 @@ async def measure(folder: Path) -> list[BenchResult]:
 
 
 async def measure_commit_latency(store: StateStore, turn: int = 0) -> float:
-    """The median, in seconds; every `turn` makes objects of its own."""
+    """Return the median latency of sequential commits, in seconds. Each `turn` writes different objects."""
     taken = []
     for number in range(SEQUENTIAL_COMMITS):
         begin = time.perf_counter()
@@ -51,7 +51,7 @@ async def measure_commit_latency(store: StateStore, turn: int = 0) -> float:
 
 
 async def measure_commit_rate(store: StateStore) -> float:
-    """Commits per second."""
+    """Return the commits per second of concurrent proposers."""
 
     async def propose(proposer: int) -> None:
         for number in range(COMMITS_PER_PROPOSER):

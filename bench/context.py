@@ -1,5 +1,8 @@
-"""How long `COPY . /app` of 50,000 files (100 MB) takes, the first time and unchanged: by buildx, by `shoal build` and by the classic
-endpoint, each beside buildx with dockerd's BuildKit. dockerd's own classic builder would take minutes."""
+"""Measures `COPY . /app` of 50,000 files (100 MB), on the first build and with nothing changed.
+
+buildx, `shoal build` and the classic endpoint are each compared with buildx on dockerd's BuildKit. dockerd's classic builder
+would take minutes.
+"""
 
 from __future__ import annotations
 
@@ -38,12 +41,12 @@ def _median_times(rounds: int, builds: dict[str, Callable[[], float]]) -> dict[s
 
 
 def _timed_build(client: Callable[..., float], peer: BenchDaemon, way: str) -> Callable[[], float]:
-    """Each way copies to a place of its own, so that it finds nothing of another one in the cache."""
+    """Return a timed build. Each client copies to its own path, so that it gets no cache hits from the others."""
     return partial(client, peer.url, "build", "-q", "--build-arg", f"way={way}", ".")
 
 
 def _generate_files(top: Path) -> None:
-    """As packages of Node.js: small files, twenty in a folder."""
+    """Generate a tree that resembles node_modules: small files, twenty per directory."""
     chance = random.Random(1)
     for number in range(FILES):
         folder = top / f"node_modules/package-{number // 100}/lib{number // 20 % 5}"

@@ -1,7 +1,8 @@
-"""Copies of a sparse file of 5 GB with 1 MB of data, into a container and out of it, and what else has to get past its holes.
+"""Measures copying a 5 GB sparse file with 1 MB of data into and out of a container, and other operations on its holes.
 
-Docker's client knows no holes: it reads, sends and writes every zero. So it is measured beside itself against a stand-in for a daemon,
-which throws away what comes and sends zeroes from memory: no daemon can be faster. Containers are on a journaled ext4 in memory.
+Docker's client does not detect holes: it reads, sends and writes every zero. Its baseline is therefore the same client against a
+stub daemon that discards input and sends zeros from memory, which no real daemon can beat. Containers are on a journaled ext4 in
+memory.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ def _create_sparse_file(path: Path) -> Path:
 
 
 def _time_command(made: Path, *command: str) -> float:
-    """Seconds of a command; the file that it has `made` is removed afterwards."""
+    """Return the seconds that a command takes. Its output file `made` is removed afterward."""
     begin = time.perf_counter()
     subprocess.run(command, check=True, env=USER_ENV, stdout=subprocess.DEVNULL)
     took = time.perf_counter() - begin
@@ -88,10 +89,10 @@ def _time_command(made: Path, *command: str) -> float:
 
 @contextmanager
 def _stub_daemon(path: Path) -> Iterator[str]:
-    """The address of something that answers `docker cp` with no work of its own."""
+    """Run a stub that serves `docker cp` without doing any work, and yield its URL."""
 
     def serve() -> None:
-        with suppress(OSError):  # the listener is shut
+        with suppress(OSError):  # the listener was shut down
             while True:
                 with listener.accept()[0] as client:
                     _handle_request(client)
@@ -121,6 +122,6 @@ def _handle_request(client: socket.socket) -> None:
         member, zeroes = tarfile.TarInfo("disk"), memoryview(bytes(_BUFFER_SIZE))
         member.size = SIZE
         client.sendall(member.tobuf())
-        with suppress(ConnectionError):  # it need not read the archive's end
+        with suppress(ConnectionError):  # the client need not read the end of the archive
             for left in range(SIZE + -SIZE % 512 + 1024, 0, -_BUFFER_SIZE):
                 client.sendall(zeroes[:left])

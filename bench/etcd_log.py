@@ -1,4 +1,4 @@
-"""The store over etcd, beside raw puts of the same kind of client: a lone one, and many at once; one member, on tmpfs."""
+"""Measures the store on a one-member etcd on tmpfs, compared with raw puts from the same client, sequential and concurrent."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ async def measure(urls: list[str]) -> list[BenchResult]:
 
 
 async def measure_put_latency(client: EtcdClient) -> float:
-    """The median, in seconds."""
+    """Return the median latency of sequential puts, in seconds."""
     taken = []
     for number in range(SEQUENTIAL_COMMITS):
         begin = time.perf_counter()
@@ -58,7 +58,7 @@ async def measure_put_latency(client: EtcdClient) -> float:
 
 
 async def measure_put_rate(client: EtcdClient) -> float:
-    """Puts per second."""
+    """Return the puts per second of concurrent writers."""
 
     async def write(writer: int) -> None:
         for number in range(COMMITS_PER_PROPOSER):

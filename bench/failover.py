@@ -1,7 +1,8 @@
-"""How long a cluster of three managers and two workers takes to get over a loss, in the lab, with default settings.
+"""Measures recovery time in a lab cluster of three managers and two workers, with default settings.
 
-A leader is lost by a power cut (silently: its wire is pulled first) and by SIGKILL of its manager process; the clock runs from there to the
-next service create that another manager acknowledges. A worker is lost by a power cut, until its tasks run elsewhere.
+The leader is lost through a power cut (silently, since its link is removed first) or a SIGKILL of its manager process, and the
+time runs until another manager acknowledges a service create. A worker is lost through a power cut, and the time runs until its
+tasks run elsewhere.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ ROUNDS = 9
 WORKER_ROUNDS = 3
 REPLICAS = 6
 SLEEP = ["sleep", "100000"]
-_REQUEST_TIMEOUT = 10.0  # seconds that a request may take
+_REQUEST_TIMEOUT = 10.0  # seconds
 _service_counter = count(1)
 
 
@@ -43,7 +44,7 @@ def main() -> list[BenchResult]:
 
 
 def time_leader_failover(made: ClusterLab, lose: Callable[[Host], None]) -> float:
-    """Seconds to the next service create; the cluster is whole again when this returns."""
+    """Return the seconds until the next service create succeeds. The cluster is restored before returning."""
     leader = made.cluster.leader()
     other = next(manager for manager in made.managers if manager.name != leader.name)
     created = f"next{next(_service_counter)}"
@@ -59,20 +60,20 @@ def time_leader_failover(made: ClusterLab, lose: Callable[[Host], None]) -> floa
 
 
 def _try_create_service(manager: Host, name: str) -> bool:
-    """Whether this manager acknowledges a new service of no replicas."""
+    """Return whether this manager acknowledges a new service with no replicas."""
     client = ApiClient(Path(manager.url.removeprefix("unix://")), timeout=_REQUEST_TIMEOUT)
     task = {"ContainerSpec": {"Image": "busybox:latest", "Command": SLEEP}}
     try:
         client.post("/services/create", {"Name": name, "TaskTemplate": task, "Mode": {"Replicated": {"Replicas": 0}}})
     except (OSError, RuntimeError, http.client.HTTPException) as error:
-        return "already" in str(error)  # acknowledged too late for an earlier try, but there
+        return "already" in str(error)  # an earlier attempt succeeded after timing out
     finally:
         client.close()
     return True
 
 
 def time_worker_failover(made: ClusterLab) -> float:
-    """Seconds until all tasks of a lost worker run elsewhere."""
+    """Return the seconds until all tasks of a lost worker run elsewhere."""
     replicas = ("--replicas", str(REPLICAS), "--stop-signal", "KILL")
     made.cluster.ask(
         "service", "create", "--detach", "--no-resolve-image", "--name", "web", *replicas, "busybox", *SLEEP

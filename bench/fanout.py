@@ -1,7 +1,7 @@
-"""How long 200 MB of an image take to five hosts at once over links of 200 Mbit/s each way, beside one host alone.
+"""Measures a concurrent pull of a 200 MB image to five hosts over 200 Mbit/s links, compared with a single host.
 
-The upstream is a docker-registry that has such a link, too: without nodes that pass on what arrives it would be five times as long.
-All hosts share this machine's processors, so the work for each byte decides on a slow one: `taskset -c 0 bench/run fanout` imitates that.
+The upstream docker-registry has the same link, so without peer-to-peer sharing the pull would take five times as long. All hosts
+share this machine's CPUs, so per-byte cost dominates on a slow machine; `taskset -c 0 bench/run fanout` simulates one.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def main() -> list[BenchResult]:
 
 
 def _limit_links(made: Lab) -> None:
-    """Each host's link, each way, and the registry's."""
+    """Rate-limit each host's link in both directions, and the registry's."""
     for port in (BRIDGE, *(host.name for host in made.hosts)):
         made.outside("tc", *_rate_limit_args(port))
     for host in made.hosts:
@@ -46,7 +46,7 @@ def _rate_limit_args(device: str) -> Sequence[str]:
 
 
 def _measure_round(made: Lab, registry: Upstream, number: int) -> tuple[float, float, float, float]:
-    """Seconds that one host takes and that all of them take, what these read of the upstream, in MB, and their CPU seconds."""
+    """Return the seconds for one host and for all hosts, and the upstream MB read and CPU seconds of the latter."""
     times, read, work = [], 0.0, 0.0
     for hosts in (made.hosts[-1:], made.hosts):
         name = f"round{number}:{len(hosts)}"
@@ -60,7 +60,7 @@ def _measure_round(made: Lab, registry: Upstream, number: int) -> tuple[float, f
 
 
 def _cpu_seconds(hosts: Sequence[Host]) -> float:
-    """CPU seconds of all their processes so far."""
+    """Return the CPU seconds that the hosts' processes have used so far."""
     return sum(read_usage(host.group.cgroup).cpu for host in hosts) / 1e9
 
 

@@ -1,4 +1,4 @@
-"""One measured figure, and how figures are printed."""
+"""Defines benchmark results and their output formats."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import msgspec
 
 
 class BenchResult(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`value` in `unit`, beside the same of a peer where there is one to measure."""
+    """One result: `value` in `unit`, with the value of the reference `peer` if one was measured."""
 
     name: str
     value: float
@@ -19,12 +19,12 @@ class BenchResult(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
 
     @property
     def ratio(self) -> float | None:
-        """Ours divided by the peer's; None without a peer."""
+        """The value divided by the reference's, or None without a reference."""
         return self.value / self.peer_value if self.peer_value else None
 
 
 def format_json_line(figure: BenchResult) -> str:
-    """One JSON object."""
+    """Format a result as one JSON object."""
     fields = msgspec.to_builtins(figure)
     if figure.ratio is not None:
         fields["ratio"] = round(figure.ratio, 3)
@@ -44,7 +44,7 @@ def format_table(figures: Sequence[BenchResult]) -> str:
 
 
 def interleaved_medians(count: int, *measurements: Callable[[], float]) -> list[float]:
-    """The median of each measurement over `count` rounds; in each round all are taken, so that they meet the same load."""
+    """Return the median of each measurement over `count` rounds. They are interleaved so that all see the same load."""
     taken: list[list[float]] = [[] for _ in measurements]
     for _ in range(count):
         for values, measure in zip(taken, measurements, strict=True):

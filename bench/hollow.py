@@ -1,10 +1,12 @@
-"""A big cluster without its containers: how long a real manager and many workers' real sessions take until all tasks run.
+"""Measures how long a real manager and many simulated ("hollow") workers take to get all tasks running.
 
-The manager is a process of its own, as the launcher starts it (Raft log with a quorum of one, on disk); the workers share
-another one (hollow_workers.py), and say themselves how far they are, so that the measurement asks the manager nothing while it
-works. Time is from the creation of the first service until the API counts all tasks as running. Processor seconds stand
-beside it: they hardly depend on what else the machine does. Beyond a thousand nodes that one process gets more time for its
-signs of life than a worker of its own would need.
+The manager is a separate process, started as the launcher starts it, with a single-node Raft log. The workers run real sessions
+without containers and share another process (bench/hollow_workers.py). They report their own progress, so the benchmark does not
+query the manager while it works.
+
+The time runs from the creation of the first service until the API counts all tasks as running. CPU seconds are also reported,
+since they barely depend on other load. Beyond a thousand nodes the heartbeat period is raised, because all workers share one
+process.
 """
 
 from __future__ import annotations
@@ -39,11 +41,11 @@ from manager.store.base import Put
 from manager.store.store import open_store
 
 MANAGER = "manager"
-TASKS_PER_SERVICE = 1000  # tasks of one service
+TASKS_PER_SERVICE = 1000
 WAIT_TIMEOUT = 600.0  # seconds
-IDLE_SECONDS = 5.0  # seconds in which nothing happens
+IDLE_SECONDS = 5.0  # how long idle CPU use is sampled
 REPO = Path(__file__).resolve().parents[1]
-_TMPFS = "/dev/shm"  # a thousand workers have a thousand disks
+_TMPFS = "/dev/shm"  # a thousand real workers would each have their own disk
 
 
 def main(nodes: int = 1000, tasks: int = 30_000) -> list[BenchResult]:
@@ -61,8 +63,10 @@ def main(nodes: int = 1000, tasks: int = 30_000) -> list[BenchResult]:
 
 
 class RunStats(msgspec.Struct, frozen=True, kw_only=True):
-    """Seconds until all sessions were open and all tasks ran, processor seconds of both, what the manager takes of one
-    processor when nothing happens (%), the most memory that it ever held (MB)."""
+    """The results of one run. `connect` and `placed` are the seconds until all sessions were open and all tasks ran.
+
+    `idle_cpu` is the idle manager's percentage of one CPU, and `manager_mb` its peak memory. The other fields are CPU seconds.
+    """
 
     connect: float
     placed: float
@@ -74,17 +78,17 @@ class RunStats(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def cpu(self) -> float:
-        """All processor seconds of the manager, from the first session to the last task."""
+        """The manager's total CPU seconds, from the first session to the last task."""
         return self.connect_cpu + self.manager_cpu
 
     @property
     def work(self) -> float:
-        """Processor seconds of the manager for the tasks alone, without those for signs of life in the meantime."""
+        """The manager's CPU seconds for the tasks alone, excluding concurrent heartbeats."""
         return self.manager_cpu - self.idle_cpu / 100 * self.placed
 
 
 class HollowCluster(NamedTuple):
-    """A hollow cluster at work."""
+    """A running manager with simulated workers."""
 
     client: ApiClient
     manager: subprocess.Popen[bytes]
@@ -92,11 +96,11 @@ class HollowCluster(NamedTuple):
     folder: Path
 
     def manager_cpu_seconds(self) -> float:
-        """Processor seconds of the manager so far."""
+        """Return the manager's CPU seconds so far."""
         return _cpu_seconds(self.manager)
 
     def count_peers(self) -> int:
-        """How many peers all workers together know of."""
+        """Return the total number of network peers known to all workers."""
         return _read_progress(self.folder, self.workers)[2]
 
     def count_running(self) -> int:
@@ -132,7 +136,7 @@ def _measure(folder: Path, nodes: int, tasks: int, processes: int) -> RunStats:
 
 @contextmanager
 def _run_manager(folder: Path, nodes: int) -> Iterator[tuple[subprocess.Popen[bytes], ApiClient]]:
-    """A manager that serves, whose cluster has that many nodes, and its client."""
+    """Start a manager whose cluster has this many nodes, and yield its process and a client."""
     settings = Settings(root=folder / "manager", state=folder)
     asyncio.run(_seed_store(settings, nodes))
     (folder / "settings.json").write_bytes(encode(settings))
@@ -146,7 +150,7 @@ def _run_manager(folder: Path, nodes: int) -> Iterator[tuple[subprocess.Popen[by
 
 
 def _time_placement(client: ApiClient, tasks: int, started: Callable[[], int]) -> float:
-    """Seconds until all of them run, as the API says; it is asked once the workers have started them."""
+    """Return the seconds until the API reports all tasks as running. It is polled only after the workers have started them."""
     begin = time.monotonic()
     for number, start in enumerate(range(0, tasks, TASKS_PER_SERVICE)):
         client.post("/services/create", _service_spec(f"hollow{number}", min(TASKS_PER_SERVICE, tasks - start)))
@@ -155,7 +159,7 @@ def _time_placement(client: ApiClient, tasks: int, started: Callable[[], int]) -
 
 
 def _partition_nodes(nodes: int, processes: int) -> list[tuple[int, int]]:
-    """(first node, how many) of each process of workers."""
+    """Return the first node and the node count of each worker process."""
     bounds = [nodes * number // processes for number in range(processes + 1)]
     return [(first, end - first) for first, end in pairwise(bounds)]
 
@@ -166,7 +170,7 @@ def _run_workers(folder: Path, first: int, count: int) -> AbstractContextManager
 
 
 def _read_progress(folder: Path, *workers: subprocess.Popen[bytes]) -> tuple[int, int, int]:
-    """(sessions that are open, containers that were started, peers that are known). Raises RuntimeError where some of the workers ended."""
+    """Return the counts of open sessions, started containers and known peers. Raises RuntimeError if a worker process exited."""
     if any(process.poll() is not None for process in workers):
         raise RuntimeError("the workers ended too soon")
     told = [[int(word) for word in path.read_text().split()] for path in folder.glob("progress*[0-9]")]
@@ -182,7 +186,7 @@ def _idle_cpu_percent(process: subprocess.Popen[bytes]) -> float:
 
 
 async def _seed_store(settings: Settings, nodes: int) -> None:
-    """The nodes have joined before the measurement begins."""
+    """Seed the store with nodes that have already joined."""
     async with open_store(RaftLog(settings.root / "raft", MANAGER)) as store:
         await store.commit(bootstrap_changes(store.view(), MANAGER, settings.cluster_pools))
         [cluster] = store.view().all(Cluster)
@@ -193,7 +197,7 @@ async def _seed_store(settings: Settings, nodes: int) -> None:
 
 @contextmanager
 def run_hollow_cluster(nodes: int) -> Iterator[HollowCluster]:
-    """A manager and that many workers, all connected."""
+    """Run a manager and this many simulated workers, all connected."""
     with tempfile.TemporaryDirectory(prefix="shoal-hollow-", dir=_TMPFS) as name, ExitStack() as stack:
         folder = Path(name)
         manager, client = stack.enter_context(_run_manager(folder, nodes))
@@ -237,13 +241,12 @@ def _count_running_tasks(client: ApiClient) -> int:
 
 
 def _cpu_seconds(process: subprocess.Popen[bytes]) -> float:
-    """Seconds of processor time that the process has taken."""
     fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def _peak_memory_mb(process: subprocess.Popen[bytes]) -> float:
-    """The most memory that the process ever held, in MB."""
+    """Return the process's peak resident memory in MB."""
     lines = Path(f"/proc/{process.pid}/status").read_text().splitlines()
     return next(int(line.split()[1]) * 1024 / 1e6 for line in lines if line.startswith("VmHWM:"))
 

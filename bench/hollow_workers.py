@@ -1,7 +1,7 @@
-"""Hollow workers: many workers' real sessions in one process, over containers and networks that exist only in memory.
+"""Runs many simulated ("hollow") workers in one process: real sessions with in-memory containers and networks.
 
-`python -m bench.hollow_workers FOLDER FIRST COUNT`: nodes FIRST … of the manager whose socket lies in FOLDER, until it is
-killed. The file FOLDER/progressFIRST says how far they are, so that nobody need ask the manager all the time.
+`python -m bench.hollow_workers FOLDER FIRST COUNT` connects COUNT nodes, numbered from FIRST, to the manager whose socket is in
+FOLDER, and runs until killed. It writes its progress to FOLDER/progressFIRST, so that the manager need not be polled.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from worker.session.intake import AssignmentProcessor
 from worker.session.logs import LogSender
 from worker.web.plan import ProxyInputs
 
-CONNECT_BATCH_SIZE = 50  # sessions that are opened at once
+CONNECT_BATCH_SIZE = 50
 REPORT_INTERVAL = 0.02  # seconds
 
 
@@ -39,8 +39,7 @@ def hollow_node_id(number: int) -> str:
 
 
 class ProgressCounters:
-    """How many workers have their assignments, how many containers have been started, and how many peers all workers together
-    know of."""
+    """Counts the workers that have their assignments, the started containers, and the peers known to all workers."""
 
     def __init__(self) -> None:
         self.connected = self.started = self.peers = 0
@@ -53,7 +52,7 @@ class ProgressCounters:
 
 
 class HollowHost:
-    """A TaskHost whose containers do at once what they are told."""
+    """A TaskHost whose containers change state immediately."""
 
     def __init__(self, progress: ProgressCounters) -> None:
         self._progress = progress
@@ -97,7 +96,7 @@ class HollowHost:
 
 
 class HollowNetworks:
-    """A ClusterNetworks that makes none."""
+    """A ClusterNetworks that creates no networks."""
 
     def __init__(self, progress: ProgressCounters) -> None:
         self._progress = progress
@@ -129,7 +128,7 @@ class HollowNetworks:
 
 
 class HollowSession(ManagerSession):
-    """Counts itself once it has its first assignments."""
+    """A session that counts itself as connected once it has its first assignments."""
 
     def __init__(self, engine: Any, node_id: str, manager: Path, host: HollowHost, progress: ProgressCounters) -> None:
         super().__init__(engine, StaticMembership(node_id, manager), host)
@@ -145,7 +144,7 @@ class HollowSession(ManagerSession):
 
 
 async def run_workers(folder: Path, first: int, count: int) -> None:
-    """Opens the sessions a few at a time; the manager of a real cluster has as many machines to help it."""
+    """Run the workers. Sessions open in batches, because here one process does the work of many machines."""
     progress = ProgressCounters()
     async with asyncio.TaskGroup() as group:
         group.create_task(progress.write_periodically(folder / f"progress{first}"))
@@ -162,5 +161,5 @@ async def run_workers(folder: Path, first: int, count: int) -> None:
 
 
 if __name__ == "__main__":
-    gc.disable()  # it would walk thousands of workers again and again: a cost that a worker of its own does not have
+    gc.disable()  # scanning thousands of workers is a cost that a real worker does not have
     asyncio.run(run_workers(Path(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3])))

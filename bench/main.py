@@ -1,5 +1,8 @@
-"""The command line of bench/run. Every module of this package with a `main() -> list[Figure]` is a NAME;
-`--nodes` and `--tasks` go to the NAMEs that take them."""
+"""Implements the command line of bench/run.
+
+Each NAME is a module of this package with a `main() -> list[BenchResult]`. `--nodes` and `--tasks` are passed to those that
+accept them.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +50,7 @@ BENCHMARKS = (
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Exits with code 2 and the usage where a NAME is not known; 1 where a program is missing."""
+    """Run the benchmarks. The exit code is 2 for an unknown NAME and 1 if a required program is missing."""
     given = _parser().parse_args(arguments)
     names = BENCHMARKS if "all" in given.names else given.names
     if absent := missing_programs(names):
@@ -68,7 +71,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def log_to_stderr() -> None:
-    """Parts of Shoal run in this process, whose standard output is for the figures alone."""
+    """Send Shoal's in-process logs to stderr, since stdout is reserved for results."""
     quiet = structlog.make_filtering_bound_logger(logging.WARNING)
     structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr), wrapper_class=quiet)
 

@@ -1,8 +1,8 @@
-"""The store over three managers, each a process with its own disk, log and fsync, over mutual TLS, beside an etcd of three.
+"""Measures the store on three manager processes with fsync and mutual TLS, compared with a three-member etcd.
 
-The clients are coroutines of one Python process, for both: with us that of the leading manager, where the API's handlers run,
-with etcd one that holds a connection for each client. etcd's members speak to one another and to the client without TLS.
-Both groups run all the time, and lone writes are measured in turns: the machine's moods meet both alike.
+In both cases the clients are coroutines in one Python process. For Shoal that is the leader, where API handlers run; for etcd it
+holds one connection per client. etcd runs without TLS. Both clusters run throughout, and sequential writes are measured
+alternately so that background load affects both equally.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from tests.harness.identities import RootIssuer
 from tests.harness.serving import serving
 
 ROUNDS = 5
-LOG_KEY = bytes(32)  # all logs are sealed
+LOG_KEY = bytes(32)  # all logs are encrypted
 
 
 def main() -> list[BenchResult]:
@@ -53,7 +53,7 @@ def main() -> list[BenchResult]:
 
 
 async def measure(folder: Path, etcd_url: str) -> tuple[float, float, float, float]:
-    """Seconds of a lone commit, commits per second, seconds of a lone put, puts per second."""
+    """Return commit latency in seconds, commits per second, put latency in seconds, and puts per second."""
     root = RootIssuer()
     async with (
         run_manager(folder / "one", root.identity("one"), "") as (store, address),
@@ -72,7 +72,7 @@ async def measure(folder: Path, etcd_url: str) -> tuple[float, float, float, flo
 
 @asynccontextmanager
 async def run_manager(folder: Path, identity: Identity, leader: str) -> AsyncIterator[tuple[StateStore, str]]:
-    """A manager's log and store, as a member of `leader`'s group, or of its own; and where it listens."""
+    """Run a manager's log and store, joining `leader` if given. Yield the store and the listen address."""
     tls = Tls(identity)
     app = http.create_application()
     app.router.add_route("*", "/{path:.*}", lambda request: handlers[request.path](request))
@@ -93,7 +93,7 @@ def _node_id(request: web.Request) -> str | None:
 
 @contextmanager
 def spawn_manager(folder: Path, identity: Identity, leader: str) -> Iterator:  # type: ignore[type-arg]
-    """A manager in a process of its own, as long as the context is open; what it tells."""
+    """Run a manager in a separate process during the block, and yield its stdout."""
     command = [sys.executable, "-m", "bench.managers", str(folder), leader]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdin is not None
@@ -104,7 +104,7 @@ def spawn_manager(folder: Path, identity: Identity, leader: str) -> Iterator:  #
 
 
 async def run_child_manager(folder: Path, leader: str) -> None:
-    """Such a process: until its standard input ends."""
+    """Run the manager of a child process until its stdin closes."""
     log_to_stderr()
     identity = msgspec.json.decode(sys.stdin.readline(), type=Identity)
     async with run_manager(folder, identity, leader):

@@ -10,7 +10,7 @@ from bench.figure import BenchResult
 from bench.peers import IMAGE, SWARM_INIT_REQUEST, BenchDaemon, run_dockerd, run_shoald
 
 CONTAINERS = 50
-STABLE_THRESHOLD = 0.02  # a figure that changes less than this share in a second has settled
+STABLE_THRESHOLD = 0.02  # relative change per second below which memory counts as stable
 
 
 def main() -> list[BenchResult]:
@@ -30,7 +30,7 @@ def main() -> list[BenchResult]:
 
 
 def measure(peer: BenchDaemon) -> tuple[float, float]:
-    """(MB idle, MB that one running container adds to daemons and monitors)."""
+    """Return the idle MB, and the MB that each running container adds to daemons and monitors."""
     idle = stable_pss_mb(peer)
     ids = [start_container(peer) for _ in range(CONTAINERS)]
     loaded = stable_pss_mb(peer)
@@ -56,7 +56,7 @@ def stable_pss_mb(peer: BenchDaemon) -> float:
 
 
 def total_pss_mb(peer: BenchDaemon) -> float:
-    """PSS in MB of the daemon, its children and its containers' monitors; not of the containers' own processes."""
+    """Return the PSS in MB of the daemon, its children and the container monitors, excluding container processes."""
     mine = [pid for pid in _pids() if _belongs_to_daemon(pid, peer) and not _is_in_container(pid)]
     return sum(map(_pss_bytes, mine)) / 1e6
 
@@ -66,7 +66,7 @@ def _pids() -> list[int]:
 
 
 def _belongs_to_daemon(pid: int, peer: BenchDaemon) -> bool:
-    """Daemons and monitors carry the peer's folder in their command line; other children are found by their ancestors."""
+    """Return whether the process or an ancestor is the daemon, or has the daemon's directory in its command line."""
     folder = str(peer.socket.parent.parent if peer.name == "shoal" else peer.socket.parent)
     seen: set[int] = set()
     while pid > 1 and pid not in seen:
@@ -78,7 +78,7 @@ def _belongs_to_daemon(pid: int, peer: BenchDaemon) -> bool:
 
 
 def _is_in_container(pid: int) -> bool:
-    """A container's own process: it has another pid namespace than this one."""
+    """Return whether the process is in another PID namespace."""
     try:
         return Path(f"/proc/{pid}/ns/pid").readlink() != Path("/proc/self/ns/pid").readlink()
     except OSError:
@@ -91,7 +91,6 @@ def _parent_pid(pid: int) -> int:
 
 
 def _pss_bytes(pid: int) -> int:
-    """Bytes."""
     lines = _read_proc_file(pid, "smaps_rollup").splitlines()
     return next((int(text.split()[1]) * 1024 for text in lines if text.startswith("Pss:")), 0)
 

@@ -1,5 +1,6 @@
-"""One network that all nodes of a hollow cluster are on: what one more task on it costs, since every node hears of it, and what one
-change of a service with a task on every node costs, since every node hears of the whole service.
+"""Measures a network that spans all nodes of a simulated cluster, where every change is sent to every node.
+
+It reports the cost of starting a global service on the network, and of adding one more task.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from bench.hollow import WAIT_TIMEOUT, HollowCluster, format_count, run_hollow_c
 
 ROUNDS = 5
 NETWORK = {"Name": "mesh", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "172.30.0.0/16"}]}}
-QUIET_PERIOD = 3.0  # seconds in which nothing may change any more
+QUIET_PERIOD = 3.0  # seconds without change that count as converged
 
 
 def main(nodes: int = 1000) -> list[BenchResult]:
@@ -45,7 +46,7 @@ def main(nodes: int = 1000) -> list[BenchResult]:
 
 
 def _measure_change(cast: HollowCluster, nodes: int, change: Callable[[], None]) -> tuple[float, float]:
-    """Seconds until every other node has heard of one more task, and the manager's processor seconds for it."""
+    """Return the seconds until all other nodes know of one more task, and the manager's CPU seconds for it."""
     idle = _idle_cpu_share(cast)
     known, before, begin = cast.count_peers(), cast.manager_cpu_seconds(), time.monotonic()
     change()
@@ -57,14 +58,14 @@ def _measure_change(cast: HollowCluster, nodes: int, change: Callable[[], None])
 
 
 def _idle_cpu_share(cast: HollowCluster) -> float:
-    """The share of a processor that the manager takes for signs of life."""
+    """Return the fraction of a CPU that the manager spends on heartbeats."""
     before, begin = cast.manager_cpu_seconds(), time.monotonic()
     time.sleep(QUIET_PERIOD)
     return (cast.manager_cpu_seconds() - before) / (time.monotonic() - begin)
 
 
 def _wait_until_quiet(cast: HollowCluster) -> None:
-    """Until the manager has nothing to do but to hear signs of life."""
+    """Wait until the peer count stops changing, so that the manager handles only heartbeats."""
     last, since = -1, time.monotonic()
     while time.monotonic() - since < QUIET_PERIOD:
         if (known := cast.count_peers()) != last:

@@ -1,8 +1,8 @@
-"""For how long a service does not run when its volume of 1 GB moves to another node, beside a restart of it where it is.
+"""Measures a service's downtime when its 1 GB volume moves to another node, compared with a restart in place.
 
-Hosts of the lab have ext4 on the real disk. The volume is one large file, or many small ones. The program changes 10 MB of it when it is
-told to end, so all of that is left for the stop, and none of it is on the disk yet. The clock runs from its last command to the first
-one of the next task.
+The lab hosts use ext4 on the real disk. The volume is one large file or many small ones. The application changes 10 MB on
+SIGTERM, so all of that must be transferred during the downtime, and none of it is on disk yet. The time runs from its last
+command to the first command of the next task.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class VolumeLayout(NamedTuple):
     files: int
 
     def locate_block(self, piece: int) -> tuple[str, int]:
-        """The file with this piece of the volume, and which one of its pieces it is."""
+        """Return the file that holds this block of the volume, and the block's index within it."""
         file, place = divmod(piece, VOLUME_SIZE // BLOCK_SIZE // self.files)
         return f"{file // _FILES_PER_DIRECTORY}/{file}", place
 
@@ -67,7 +67,7 @@ def measure(made: ClusterLab, shape: VolumeLayout) -> BenchResult:
 
 
 class VolumeService:
-    """It runs once this is made. `shared`: a folder that it sees on each host."""
+    """The service under test, deployed on construction. `shared` is a directory that it sees on every host."""
 
     def __init__(self, made: ClusterLab, shape: VolumeLayout, shared: Path) -> None:
         self._lab, self._layout, self._shared = made, shape, shared
@@ -98,7 +98,7 @@ class VolumeService:
         host.run("sync", "--file-system", "/var/lib/shoal")
 
     def measure_downtime(self, *command: str) -> float:
-        """Seconds for which the program did not run."""
+        """Run a shoal command and return the resulting downtime in seconds."""
         before = len(self._timestamps())
         (self._shared / "new").write_bytes(os.urandom(CHANGED_SIZE))
         self._lab.managers[0].shoal(*command)
@@ -107,7 +107,7 @@ class VolumeService:
         return began - ended
 
     def verify_data(self, host: Host) -> None:
-        """That the last changes are there."""
+        """Assert that the last changes arrived on the host."""
         data = self._data_dir(host)
         assert data.exists(), f"{self.name} was started again before its volume had moved"
         with (self._shared / "new").open("rb") as new:

@@ -1,5 +1,7 @@
-"""The programs that each NAME runs. They are looked for first: most start behind nsenter, where a missing one shows only as a
-server that never answers."""
+"""Lists the programs that each benchmark runs.
+
+They are checked up front because most start through nsenter, where a missing one shows up only as a server that never responds.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +10,7 @@ from collections.abc import Iterable
 
 _NODE_PROGRAMS = ("ip", "nsenter", "conmon", "crun", "busybox", "docker")
 _LAB_PROGRAMS = (*_NODE_PROGRAMS, "nft", "tc")
+# all other benchmarks need _NODE_PROGRAMS
 _PROGRAMS_BY_BENCHMARK = {
     **dict.fromkeys(("consensus", "scheduler", "hollow", "scale", "mesh"), ()),
     **dict.fromkeys(("managers", "etcd_log"), ("etcd",)),
@@ -18,10 +21,10 @@ _PROGRAMS_BY_BENCHMARK = {
     "overlay": (*_LAB_PROGRAMS, "wg", "wireguard-go"),
     "web": (*_NODE_PROGRAMS, "haproxy", "ab", "curl"),
     "cp": (*_NODE_PROGRAMS, "mkfs.ext4"),
-}  # any other NAME starts a node
+}
 
 
 def missing_programs(names: Iterable[str]) -> list[str]:
-    """What these NAMEs run and the PATH does not have."""
+    """Return the programs that these benchmarks need and that are not on the PATH."""
     needed = {program for name in names for program in _PROGRAMS_BY_BENCHMARK.get(name, _NODE_PROGRAMS)}
     return sorted(program for program in needed if shutil.which(program) is None)

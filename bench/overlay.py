@@ -1,6 +1,9 @@
-"""The overlay network: throughput and round trips between containers on two hosts of the lab, beside the same VXLAN set up by
-hand; through a service's address, beside the address of its task; throughput on an encrypted network, beside a plain WireGuard tunnel of
-the same kind between the hosts set up by hand; and how long a node takes to program very many peers.
+"""Measures the overlay network between containers on two lab hosts.
+
+* Throughput and round-trip time, compared with a manually configured VXLAN.
+* The same through a service's VIP, compared with its task's address.
+* Throughput on an encrypted network, compared with a manually configured WireGuard tunnel between the hosts.
+* The time that a node takes to program 1,000 peers.
 """
 
 from __future__ import annotations
@@ -24,7 +27,7 @@ from worker.network.base import LocalNodeInfo
 ROUNDS = 5
 SLEEP = ("sleep", "100000")
 PEERS = 1000
-_ENDPOINTS = (("a", 1), ("b", 2))  # of the VXLAN by hand
+_ENDPOINTS = (("a", 1), ("b", 2))  # the two ends of the manual setups
 
 
 def main() -> list[BenchResult]:
@@ -47,7 +50,7 @@ def main() -> list[BenchResult]:
 
 
 def _measure_unencrypted(made: ClusterLab) -> tuple[list[float], list[float]]:
-    """Bits per second, and seconds for a round trip: overlay, by hand, through a VIP, to the task directly."""
+    """Return bits per second and round-trip seconds for the overlay, the manual VXLAN, a VIP, and the task's address."""
     one, two = made.hosts
     client, server = _deploy_pair(made, "app", "client", "server")
     found = one.docker("exec", _container_id(one, "client"), "nslookup", "-type=a", "server")
@@ -60,7 +63,7 @@ def _measure_unencrypted(made: ClusterLab) -> tuple[list[float], list[float]]:
 
 
 def _deploy_pair(made: ClusterLab, network: str, *names: str, options: tuple[str, ...] = ()) -> tuple[str, str]:
-    """A network and a container of each name on it, one on each host; their network namespaces."""
+    """Create a network with one named service on each host, and return their network namespaces."""
     made.cluster.ask("network", "create", "-d", "overlay", *options, network)
     words = ("service", "create", "--detach", "--no-resolve-image", "--network", network, "--constraint")
     for name, host in zip(names, made.hosts, strict=True):
@@ -71,7 +74,7 @@ def _deploy_pair(made: ClusterLab, network: str, *names: str, options: tuple[str
 
 
 def _measure_encrypted(made: ClusterLab) -> list[float]:
-    """Bits per second: between containers on an encrypted network, between the hosts through a tunnel by hand."""
+    """Return the bits per second of an encrypted network, and of a manual tunnel between the hosts."""
     one, two = made.hosts
     asker, answerer = _deploy_pair(made, "back", "asker", "answerer", options=("--opt", "encrypted"))
     _set_up_wireguard(one, two)
@@ -82,7 +85,7 @@ def _measure_encrypted(made: ClusterLab) -> list[float]:
 
 
 def _set_up_wireguard(*hosts: Host) -> None:
-    """Over the kernel's WireGuard or, where there is none, in user space."""
+    """Set up a WireGuard tunnel, in the kernel if it is supported and otherwise in user space."""
     keys = []
     for host, (_, number) in zip(hosts, _ENDPOINTS, strict=True):
         host.run(
@@ -99,7 +102,7 @@ def _set_up_wireguard(*hosts: Host) -> None:
 
 
 def _set_up_vxlan(*hosts: Host) -> None:
-    """A namespace on each host, on a bridge with a VXLAN device of the same kind and size, and static entries."""
+    """Set up a namespace on each host, bridged to a VXLAN device with the overlay's options and MTU, and static entries."""
     ends = list(zip(hosts, _ENDPOINTS, strict=True))
     for host, (name, number) in ends:
         mac, mtu = f"02:42:0a:c8:00:{number:02x}", str(int(host.run("cat", "/sys/class/net/eth0/mtu")) - 50)
@@ -132,12 +135,12 @@ def _namespace(host: Host, service: str) -> str:
 
 
 def _address(host: Host, service: str) -> str:
-    """The first of its container on the host."""
+    """Return the first address of the service's container on this host."""
     return host.docker("exec", _container_id(host, service), "hostname", "-i").split()[0]
 
 
 async def _measure_programming() -> tuple[float, float]:
-    """Seconds for the first 1,000 peers of a network on a node, and for one more; the medians."""
+    """Return the median seconds to program the first 1,000 peers of a network, and one more."""
     async with network_testbed() as here:
         taken = [await _time_programming(here) for _ in range(ROUNDS)]
     first, second = zip(*taken, strict=True)

@@ -1,4 +1,4 @@
-"""The daemons that are measured: ours and, where it is installed, Docker's. Each in a network namespace of its own."""
+"""Starts the daemons under test, each in its own network namespace: Shoal, and Docker if it is installed."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from tests.harness.machine import run
 IMAGE = "busybox:latest"
 SWARM_INIT_REQUEST = {"ListenAddr": "127.0.0.1:2377", "AdvertiseAddr": "127.0.0.1"}
 _TMPFS = Path("/dev/shm")
-# Clients start as users start them: unbuffered output and modules compiled anew at each start are for developers.
+# Run clients as users do, without developer settings such as unbuffered output or disabled bytecode caching.
 USER_ENV = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
 
 
 @dataclass
 class BenchDaemon:
-    """A running daemon: its name, its API and the pids that are its own (not its containers')."""
+    """A running daemon, with its API client and the pid of its main process."""
 
     name: str
     socket: Path
@@ -34,7 +34,7 @@ class BenchDaemon:
     main_pid: int
 
     def image_id(self) -> str:
-        """Docker's Swarm would try to pull a name, but takes an id as it is."""
+        """Return the test image's id. Docker Swarm would try to pull a name, but uses an id as is."""
         return str(self.client.get(f"/images/{IMAGE}/json")["Id"])
 
     @property
@@ -42,14 +42,14 @@ class BenchDaemon:
         return f"unix://{self.socket}"
 
     def ensure_swarm(self) -> None:
-        """Make it a cluster of one, where it is not one from the start."""
+        """Initialize a single-node swarm on Docker. Shoal is already a cluster when it starts."""
         if self.name == "docker" and self.client.get("/info")["Swarm"]["LocalNodeState"] != "active":
             self.client.post("/swarm/init", SWARM_INIT_REQUEST)
 
 
 @contextmanager
 def run_shoald(*flags: str, disk: Path = _TMPFS, new: bool = False) -> Iterator[tuple[BenchDaemon, Daemon]]:
-    """`new`: started as users do it, and not from the tests' process that has all modules loaded."""
+    """Run shoald. With `new`, start it as users do, instead of from the test process that has all modules preloaded."""
     with daemon(*flags, disk=disk, new=new) as ours:
         client = ApiClient(ours.socket)
         client.load_image(busybox_archive())
@@ -60,9 +60,9 @@ def run_shoald(*flags: str, disk: Path = _TMPFS, new: bool = False) -> Iterator[
 
 @contextmanager
 def run_dockerd(disk: Path = _TMPFS, beside: str = "") -> Iterator[BenchDaemon | None]:
-    """dockerd with private folders on `disk`, in a network namespace of its own, or without networks in the one that it is `beside`.
+    """Run dockerd with private directories on `disk`, or yield None if it is not installed.
 
-    None where it is not installed.
+    It gets its own network namespace, or runs without networking in the namespace `beside`.
     """
     if shutil.which("dockerd") is None:
         yield None
@@ -123,7 +123,7 @@ def _remove_containers(peer: BenchDaemon) -> None:
 
 
 def _clean_up(folder: Path) -> None:
-    """Unmount what dockerd left below its folder, and remove that."""
+    """Remove dockerd's remaining mounts, its directory and its cgroups."""
     points = [line.split()[4] for line in Path("/proc/self/mountinfo").read_text().splitlines()]
     for point in sorted((p for p in points if p.startswith(f"{folder}/")), reverse=True):
         run("umount", "-l", point, check=False)

@@ -1,5 +1,7 @@
-"""How long an image of 8 layers takes from a registry on loopback to runnable, beside skopeo and dockerd on the same disk: with layers in
-the form that the kernel allows (mounted images, where it can), and as files. The disk is a journaled ext4 in memory.
+"""Measures pulling an 8-layer image from a loopback registry until it is runnable, compared with skopeo and dockerd.
+
+Layers are stored in the best format that the kernel supports (mounted file system images if possible), and as plain files. All
+tools use the same journaled ext4 in memory.
 """
 
 from __future__ import annotations
@@ -48,11 +50,11 @@ def main() -> list[BenchResult]:
 
 
 def _compare_with_docker(daemon: Daemon, disk: Path) -> list[BenchResult]:
-    """The same image pulled by dockerd, where that is installed."""
+    """Compare with dockerd pulling the same image, if it is installed."""
     with run_dockerd(disk, daemon.netns) as peer:
         if peer is None:
             return []
-        return [_docker_result(daemon, peer, "gzip")]  # releases before 23 know no zstd
+        return [_docker_result(daemon, peer, "gzip")]  # Docker before 23 does not support zstd
 
 
 def _docker_result(daemon: Daemon, peer: BenchDaemon, kind: str) -> BenchResult:
@@ -84,7 +86,7 @@ def _measure(daemon: Daemon, kind: str, tars: list[bytes], disk: Path, suffix: s
 
 @contextmanager
 def journaled_disk() -> Iterator[Path]:
-    """An ext4 of its own: the journal makes its times steady, whatever was removed before."""
+    """Provide a private ext4. Its journal keeps timings stable regardless of earlier deletions."""
     folder = Path(tempfile.mkdtemp(prefix="shoal-disk-", dir=_TMPFS))
     file, point = folder / "ext4", folder / "d"
     point.mkdir()
@@ -140,7 +142,7 @@ def _publish(daemon: Daemon, name: str, data: bytes) -> None:
 
 
 def _compress_layers(data: bytes, pack: Callable[[bytes], bytes]) -> bytes:
-    """The archive with its layers compressed, which the store keeps as they are."""
+    """Return the archive with its layers compressed. The store keeps them in that form."""
     with tarfile.open(fileobj=io.BytesIO(data)) as tar:
         members = {info.name: tar.extractfile(info) for info in tar.getmembers()}
         contents = {name: file.read() for name, file in members.items() if file is not None}
@@ -149,7 +151,7 @@ def _compress_layers(data: bytes, pack: Callable[[bytes], bytes]) -> bytes:
 
 
 def _make_layers() -> list[bytes]:
-    """Files of this machine's /usr, about as many and as large as those of a common image, in equal layers."""
+    """Return equal-sized layers of files from this machine's /usr, with about the file count and size of a typical image."""
     layers: list[dict[str, bytes | str | None]] = [{} for _ in range(LAYERS)]
     count = size = 0
     for path in _sample_files():
@@ -162,7 +164,7 @@ def _make_layers() -> list[bytes]:
 
 
 def _sample_files() -> Iterator[Path]:
-    """Many small files among some large ones, the same each time on one machine."""
+    """Yield many small files and some large ones, in the same order on every run on one machine."""
     for folder, _, names in os.walk("/usr"):
         for name in sorted(names):
             path = Path(folder, name)

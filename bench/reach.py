@@ -1,4 +1,4 @@
-"""What it costs to run a program in a task on another node: `docker exec` by a manager, beside the same on the manager's own node."""
+"""Measures `docker exec` through a manager into a task on another node, compared with a task on the manager's own node."""
 
 from __future__ import annotations
 

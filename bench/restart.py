@@ -1,4 +1,4 @@
-"""How long `shoald` takes from its start to its first answer, with 300 containers that run and with none."""
+"""Measures the time from starting `shoald` to its first response, with 300 running containers and with none."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def main() -> list[BenchResult]:
 
 
 def _time_restart(daemon: Daemon) -> float:
-    """Milliseconds."""
+    """Restart the daemon and return the milliseconds until it responds."""
     daemon.stop()
     begin = time.perf_counter()
     daemon.start(wait=False)

@@ -1,7 +1,7 @@
-"""How time and memory grow with the cluster: hollow clusters of 100, 1,000 and 10,000 nodes with thirty tasks each, and how
-many times as much a tenfold cluster costs.
+"""Measures how time and memory scale, on simulated clusters of 100, 1,000 and 10,000 nodes with thirty tasks per node.
 
-Small ones are measured several times, and the medians taken: a second of another program's work would be most of theirs.
+It also reports the growth factor for each tenfold step. Small clusters use the median of several runs, because one second of
+background load would dominate their results.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from bench.figure import BenchResult
 from bench.hollow import RunStats, format_count, measure
 
 SIZES = ((100, 5), (1000, 3), (10_000, 1))  # nodes, rounds
-TASKS_PER_NODE = 30  # tasks for each node
+TASKS_PER_NODE = 30
 UNITS = {
     "connect": "s",
     "connect_cpu": "s",
@@ -29,7 +29,7 @@ GROWTH_METRICS = ("placed", "work", "cpu", "manager_mb")
 
 
 def main(nodes: int = 10_000) -> list[BenchResult]:
-    """Up to so many `nodes`."""
+    """Measure all sizes up to `nodes`."""
     costs = {size: _median_costs(size, rounds) for size, rounds in SIZES if size <= nodes}
     return [
         *(

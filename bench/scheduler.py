@@ -1,6 +1,6 @@
-"""The scheduler on a store in memory: how long it takes to place many tasks of one service on many nodes.
+"""Measures how long the scheduler takes to place many tasks of one service on many nodes, on an in-memory store.
 
-The counts are those of SwarmKit's own benchmark. A task is placed when its transaction is committed.
+The counts match SwarmKit's own benchmark. A task counts as placed when its transaction commits.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
 
 ROUNDS = 3
-BATCH_SIZE = 10_000  # objects in one commit while the state is prepared
+BATCH_SIZE = 10_000  # objects per commit during setup
 CONSTRAINTS = ["node.labels.zone == 1", "node.role == worker", "node.labels.missing != x"]
 
 
@@ -45,7 +45,7 @@ def main() -> list[BenchResult]:
 
 
 def measure_scenario(name: str, tasks: int, nodes: int, constraints: list[str]) -> list[BenchResult]:
-    """The medians of time passed and, for when others use the machine too, of the processor's time."""
+    """Return the median wall time and CPU time. The latter is less sensitive to other load."""
     rounds = [asyncio.run(measure(tasks, nodes, constraints)) for _ in range(ROUNDS)]
     passed, used = (statistics.median(values) for values in zip(*rounds, strict=True))
     return [
@@ -55,7 +55,7 @@ def measure_scenario(name: str, tasks: int, nodes: int, constraints: list[str]) 
 
 
 async def measure(tasks: int, nodes: int, constraints: list[str]) -> tuple[float, float]:
-    """Seconds until `tasks` tasks are assigned to the `nodes` nodes that the constraints leave: passed, and of the processor."""
+    """Return the wall and CPU seconds until all tasks are assigned to nodes that satisfy the constraints."""
     async with open_store(MemoryLog()) as store:
         await _seed_store(store, tasks, nodes, constraints)
         agenda, events = WorkQueue([Scheduler()]), store.watch()

@@ -1,5 +1,8 @@
-"""How fast a 200 MB blob is served: by the registry on loopback beside docker-registry, and by a node to another one over mutual TLS
-beside nginx (where one is installed), which asks for client certificates too."""
+"""Measures how fast a 200 MB blob is served.
+
+The registry on loopback is compared with docker-registry. Node-to-node transfer over mutual TLS is compared with nginx, if it is
+installed, which also verifies client certificates.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +48,7 @@ def main() -> list[BenchResult]:
 
 
 def _measure_registries(daemon: Daemon, blob: Path) -> list[BenchResult]:
-    """Throughput, and the servers' own work, which other load on the machine changes less."""
+    """Return the throughput and the servers' CPU cost, which is less sensitive to other load."""
     ports = (_SHOAL_REGISTRY_PORT, _DOCKER_REGISTRY_PORT)
     urls = [_push(daemon, blob, f"http://localhost:{port}") for port in ports]
     pids = [_listener_pid(daemon, port) for port in ports]
@@ -59,14 +62,12 @@ def _measure_registries(daemon: Daemon, blob: Path) -> list[BenchResult]:
 
 
 def _listener_pid(daemon: Daemon, port: int) -> int:
-    """The process that listens there."""
     found = re.search(r"pid=(\d+)", run(*daemon.inside("ss", "-Hltnp", f"sport = :{port}")))
     assert found, f"nobody listens on port {port}"
     return int(found[1])
 
 
 def _cpu_seconds(pid: int) -> float:
-    """Seconds of processor time."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
@@ -100,7 +101,7 @@ def _measure_mutual_tls(daemon: Daemon, folder: Path, blob: Path) -> BenchResult
 
 
 def _curl_tls_options(folder: Path, port: int) -> list[str]:
-    """curl's options for the certificate of the asker."""
+    """Return curl's options for the client certificate."""
     files = [
         "--cacert",
         str(folder / "ca.pem"),
@@ -118,7 +119,7 @@ def _download_speed(daemon: Daemon, url: str, *options: str) -> float:
 
 
 def _push(daemon: Daemon, blob: Path, registry: str) -> str:
-    """The blob's place in the registry."""
+    """Upload the blob and return its URL."""
     begun = run(*daemon.inside("curl", "-isS", "-X", "POST", f"{registry}/v2/bench/blobs/uploads/"))
     place = next(line.split()[1] for line in begun.splitlines() if line.lower().startswith("location:"))
     url = place if "://" in place else f"{registry}{place}"
@@ -129,7 +130,7 @@ def _push(daemon: Daemon, blob: Path, registry: str) -> str:
 
 @contextmanager
 def _nginx(daemon: Daemon, folder: Path) -> Iterator[bool]:
-    """With a certificate of its own, asking for those of its clients. False where there is no nginx."""
+    """Run nginx with mutual TLS. Yield False if it is not installed."""
     program = shutil.which("nginx")
     if program is None:
         yield False
@@ -186,7 +187,7 @@ def _encode_identity(identity: object) -> bytes:
 
 
 async def _serve(folder: Path, port: int) -> None:
-    """A node's peer port, as the daemon has it."""
+    """Serve a node's peer port as the daemon does."""
     import msgspec
 
     from common.identity import Identity

@@ -1,4 +1,4 @@
-"""How long a service of 100 tasks takes until all of them run, on one node, beside Docker's Swarm."""
+"""Measures the time until all 100 tasks of a service run on one node, compared with Docker Swarm."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def main() -> list[BenchResult]:
 
 
 def time_service_start(peer: BenchDaemon, count: int) -> float:
-    """Seconds from the service's creation until all its tasks run; the service is gone afterwards."""
+    """Return the seconds from a service's creation until all its tasks run. The service is removed afterward."""
     begin = time.monotonic()
     id = peer.client.post("/services/create", service_spec("bench", peer.image_id(), count))["ID"]
     end = poll_until(lambda: count_running_tasks(peer, id) >= count)

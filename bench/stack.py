@@ -1,4 +1,4 @@
-"""How long `stack rm` of 200 services takes, beside Docker's Swarm: until the command returns, and until the last container is gone."""
+"""Measures `stack rm` of 200 services, until the command returns and until no container remains, compared with Docker Swarm."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def main() -> list[BenchResult]:
 
 
 def _time_stack_rm(peer: BenchDaemon, program: str) -> tuple[float, float]:
-    """Milliseconds until `program` returns, and until nothing is left."""
+    """Return the milliseconds until `program` returns, and until all containers are removed."""
     peer.ensure_swarm()
     image, labels = peer.image_id(), {"com.docker.stack.namespace": _STACK}
     for number in range(SERVICES):

@@ -1,4 +1,4 @@
-"""How long a container takes to start: through the API beside conmon + crun alone, and `run --rm` beside Docker's."""
+"""Measures container start time: through the API compared with bare conmon and crun, and `run --rm` compared with Docker."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def _against_docker(ours: BenchDaemon, theirs: BenchDaemon) -> list[BenchResult]
 
 
 def time_create_start(peer: BenchDaemon, count: int = 1) -> float:
-    """Milliseconds of POST create and POST start of so many containers on the default bridge, at once; they are removed afterwards."""
+    """Return the milliseconds to create and start `count` containers concurrently on the default bridge, then remove them."""
     clients = [ApiClient(peer.socket) for _ in range(count)]
     with ThreadPoolExecutor(count) as threads:
         begin = time.perf_counter()
@@ -82,7 +82,7 @@ def _create_start(client: ApiClient) -> str:
 
 
 def time_run_rm(client: list[str]) -> float:
-    """Milliseconds of a whole `run --rm IMAGE true`."""
+    """Return the milliseconds of a complete `run --rm IMAGE true`."""
     begin = time.perf_counter()
     subprocess.run(
         [*client, "run", "--rm", IMAGE, "true"], check=True, cwd=REPO, env=USER_ENV, stdout=subprocess.DEVNULL

@@ -1,5 +1,8 @@
-"""How long `shoal up -d` takes where nothing has changed, beside `docker compose up -d` with dockerd: for 3 services of an image, and for
-20 that are built (there beside `--build`, since `shoal up` always looks at their files)."""
+"""Measures `shoal up -d` when nothing has changed, compared with `docker compose up -d` on dockerd.
+
+It uses 3 services with an image, and 20 that are built. For the latter, compose gets `--build`, since `shoal up` always checks
+their files.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from bench.figure import BenchResult, interleaved_medians
 from bench.peers import IMAGE, run_dockerd, run_shoald
 
 ROUNDS = 5
-_FILES_PER_SERVICE = 30  # of each service that is built
+_FILES_PER_SERVICE = 30
 _SERVICE_DEFAULTS = {"command": ["sleep", "3600"], "stop_signal": "SIGKILL"}
 
 

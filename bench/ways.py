@@ -1,6 +1,7 @@
-"""How fast ways between two hosts are, each from a network namespace to another one. One process sends over all of them in turn,
-a few milliseconds each, so that they meet the same processors and the same load: runs one after the other differ more than the
-ways do.
+"""Measures the speed of network paths between namespaces on two hosts.
+
+One process sends over all paths in turn, a few milliseconds each, so that they see the same CPUs and load. Separate runs would
+differ more than the paths do.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from typing import NamedTuple
 
 from examples.lab.host import Host
 
-_SAMPLE_SECONDS = 2.0  # for a connection of each way
+_SAMPLE_SECONDS = 2.0  # per path and connection
 _CONNECTIONS = 4
 _BULK_SIZE = 16 << 20
 _SCRIPT_PRELUDE = """
@@ -67,7 +68,7 @@ print(json.dumps(took))
 
 
 class NetworkPath(NamedTuple):
-    """Files of network namespaces as the hosts see them, and the other end's address on the way."""
+    """The network namespace files of both ends, as their hosts see them, and the remote end's address."""
 
     here: str
     there: str
@@ -75,17 +76,17 @@ class NetworkPath(NamedTuple):
 
 
 def measure_throughput(ends: tuple[Host, Host], ways: Sequence[NetworkPath]) -> list[float]:
-    """Bits per second of one TCP stream over each way."""
+    """Return the bits per second of one TCP stream over each path."""
     return [_BULK_SIZE * 8 / seconds for seconds in _exchange(ends, ways, _BULK_SIZE)]
 
 
 def measure_round_trip(ends: tuple[Host, Host], ways: Sequence[NetworkPath]) -> list[float]:
-    """Seconds for a byte to the other end's process and back over each way, on an open TCP connection."""
+    """Return the round-trip seconds of one byte over each path, on an established TCP connection."""
     return _exchange(ends, ways, 1)
 
 
 def _exchange(ends: tuple[Host, Host], ways: Sequence[NetworkPath], size: int) -> list[float]:
-    """Seconds until `size` bytes have arrived and the answer is back, the medians of very many."""
+    """Return the median seconds to send `size` bytes over each path and receive the acknowledgment."""
     source, target = ends
     given = (str(size), str(_SAMPLE_SECONDS), str(_CONNECTIONS))
     answer = target.command("python3", "-c", _SERVER_SCRIPT, *given, *(way.there for way in ways))

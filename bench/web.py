@@ -1,5 +1,7 @@
-"""People's requests to a service's web address, beside the same HAProxy configured by hand for the same tasks: over connections that
-clients keep, with a new TLS connection for each request, and for answers of 100 KB. The tasks are HAProxy, too, which answers by itself.
+"""Measures requests to a service's route, compared with a manually configured HAProxy in front of the same tasks.
+
+It covers keep-alive connections, a new TLS connection per request, and 100 KB responses. The tasks also run HAProxy, which
+generates the responses.
 """
 
 from __future__ import annotations
@@ -77,7 +79,7 @@ def _compare_rates(daemon: Daemon, name: str, *options: str, path: str = "") -> 
 
 
 def _request_rate(daemon: Daemon, port: int, path: str, *options: str) -> float:
-    """Answers a second. Raises RuntimeError where one is missing or wrong."""
+    """Return the responses per second. Raises RuntimeError if any request fails."""
     command = daemon.inside("ab", "-q", *options, "-H", f"Host: {HOST}", f"https://127.0.0.1:{port}/{path}")
     said = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     rate = re.search(r"Requests per second: +([\d.]+)", said)
@@ -98,7 +100,7 @@ def _run_baseline_proxy(daemon: Daemon, folder: Path, addresses: list[str]) -> I
     servers = (f"  server task{number} {address}:8000\n" for number, address in enumerate(addresses))
     (folder / "proxy.cfg").write_text(_PROXY_CONFIG + "".join(servers))
     command = daemon.inside("haproxy", "-f", "proxy.cfg")
-    # a session of its own, as ours: the kernel shares processors among sessions
+    # Use a separate session, like Shoal's proxy, because the kernel shares CPU time among sessions.
     with subprocess.Popen(command, cwd=folder, stderr=subprocess.DEVNULL, start_new_session=True) as proxy:
         try:
             yield
@@ -107,13 +109,13 @@ def _run_baseline_proxy(daemon: Daemon, folder: Path, addresses: list[str]) -> I
 
 
 def _task_addresses(peer: BenchDaemon) -> list[str]:
-    """Of the tasks that run, on the network by which nodes lead to them."""
+    """Return the running tasks' addresses on the network through which nodes route to them."""
     running = [task for task in peer.client.get("/tasks") if task["Status"]["State"] == "running"]
     return [task["NetworksAttachments"][0]["Addresses"][0].partition("/")[0] for task in running]
 
 
 def _service_spec(folder: Path) -> dict[str, Any]:
-    """The tasks have this machine's own HAProxy."""
+    """Return a service whose tasks run this machine's HAProxy through bind mounts."""
     places = {"/usr": "/usr", "/lib": "/usr/lib", "/lib64": "/usr/lib64", "/bench": str(folder)}
     mounts = [{"Type": "bind", "Target": to, "Source": at, "ReadOnly": True} for to, at in places.items()]
     command = ["/usr/sbin/haproxy", "-f", "/bench/task.cfg"]

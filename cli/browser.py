@@ -1,4 +1,4 @@
-"""The user's browser, where there is one."""
+"""Opens URLs in the user's browser."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from threading import Thread
 
 
 def open_browser(address: str) -> None:
-    """Nothing happens on a machine without a screen: a browser for terminals would take this one."""
+    """Open a URL, unless there is no graphical display: a text-mode browser would take over the terminal."""
     if sys.platform == "darwin" or os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY"):
-        # Some ways to open one return when it is closed.
+        # Some launchers block until the browser is closed.
         Thread(target=webbrowser.open, args=(address,), daemon=True).start()

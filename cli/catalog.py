@@ -1,4 +1,4 @@
-"""The table of all commands: name → where it is implemented, and one line about it. Docker's names and groups."""
+"""Maps every command name to its implementation and one-line summary. Names and groups follow Docker's."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ if TYPE_CHECKING:
 
 
 class CommandEntry:
-    """One command: where it is ("module:attribute", or another table for a group), one line about it, and its heading in
-    the help; "" for a further name, which the help does not show."""
+    """Describes a command or a command group.
+
+    `target` is "module:attribute", or a nested table for a group. `section` is the heading in the help, or "" for a hidden alias.
+    """
 
     def __init__(self, target: str | dict[str, CommandEntry], summary: str, section: str = "Commands") -> None:
         self.target, self.summary, self.section = target, summary, section
@@ -21,7 +23,7 @@ class CommandEntry:
 
 
 def load_command(entry: CommandEntry) -> Command:
-    """The command behind an entry that is no group."""
+    """Import and return the command of an entry that is not a group."""
     assert isinstance(entry.target, str)
     module, _, attribute = entry.target.partition(":")
     __import__(module)
@@ -263,7 +265,7 @@ WEB = {
 
 
 def _with_aliases(table: dict[str, CommandEntry], **names: str) -> dict[str, CommandEntry]:
-    """The table with further names that Docker has for its commands: list="ls"."""
+    """Return the table with Docker's hidden aliases added, such as list="ls"."""
     return table | {name: table[target].in_section("") for name, target in names.items()}
 
 

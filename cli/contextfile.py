@@ -1,4 +1,4 @@
-"""Contexts as files, as `docker context export` writes them: a tar with meta.json and the files of TLS below tls/docker/."""
+"""Reads and writes the archive format of `docker context export`: meta.json, and the TLS files under tls/docker/."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from cli.api.errors import CliError
 
 TLS_FILE_NAMES = {"ca": "ca.pem", "cert": "cert.pem", "key": "key.pem"}
 _META_FILE, _TLS_DIR = "meta.json", "tls/docker/"
-_MAX_MEMBER_SIZE = 1 << 20  # bytes of one file in it
+_MAX_MEMBER_SIZE = 1 << 20  # bytes
 _INVALID_ARCHIVE_MESSAGE = "this is no context: `shoal user create` and `docker context export` write them"
 
 
 def pack_context(
     name: str, host: str, description: str, files: dict[str, bytes], *, skip_verify: bool = False
 ) -> bytes:
-    """`files` by the keys of FILES."""
+    """Create a context archive. `files` uses the keys of TLS_FILE_NAMES."""
     docker = {"Host": host, "SkipTLSVerify": skip_verify}
     meta = {"Name": name, "Metadata": {"Description": description}, "Endpoints": {"docker": docker}}
     target = io.BytesIO()
@@ -37,7 +37,7 @@ def _add_member(archive: tarfile.TarFile, name: str, data: bytes) -> None:
 
 
 def unpack_context(data: bytes) -> tuple[dict[str, Any], dict[str, bytes]]:
-    """The context's endpoint with its Description, and its files by the keys of FILES. Raises CliError."""
+    """Return an archive's endpoint, including its Description, and its files by the keys of TLS_FILE_NAMES. Raises CliError."""
     members = _read_members(data)
     try:
         meta = json.loads(members[_META_FILE])

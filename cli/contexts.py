@@ -1,10 +1,11 @@
-"""The contexts a user keeps: named daemons, one JSON file each below the configuration folder.
+"""Stores the user's contexts (named daemon endpoints) as one JSON file each in the configuration directory.
 
-<folder>/config.json        {"currentContext": "lab"}
-<folder>/contexts/tls/lab/   ca.pem, cert.pem and key.pem of a context that was imported
-<folder>/contexts/lab.json  {"Name": …, "Metadata": {"Description": …}, "Endpoints": {"docker": {"Host": …, "TLS": {…}}}}
+    <dir>/config.json        {"currentContext": "lab"}
+    <dir>/contexts/tls/lab/  ca.pem, cert.pem and key.pem of an imported context
+    <dir>/contexts/lab.json  {"Name": …, "Metadata": {"Description": …}, "Endpoints": {"docker": {"Host": …, "TLS": {…}}}}
 
-The folder is --config, SHOAL_CONFIG, or ~/.shoal. "default" is no file: it stands for the environment and the local socket.
+The directory is --config, SHOAL_CONFIG or ~/.shoal. The context "default" has no file: it uses the environment or the local
+socket.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ def check_name(name: str) -> None:
 
 
 def load_config() -> dict[str, Any]:
-    """The user's configuration, {} where there is none. Raises CliError where it is not JSON."""
+    """Return the user's configuration, or {} if there is none. Raises CliError if it is not valid JSON."""
     return _read_json(os.path.join(config_dir(), "config.json")) or {}
 
 
@@ -50,7 +51,7 @@ def current_context() -> str:
 
 
 def set_current_context(name: str) -> None:
-    """Make `name` the context in use; "default" puts things back."""
+    """Make `name` the current context. "default" clears the selection."""
     if name != DEFAULT_CONTEXT:
         load(name)
     config = load_config()
@@ -59,7 +60,7 @@ def set_current_context(name: str) -> None:
 
 
 def list_contexts() -> list[str]:
-    """All contexts kept in files, sorted."""
+    """Return the sorted names of all stored contexts."""
     try:
         files = os.listdir(os.path.join(config_dir(), "contexts"))
     except FileNotFoundError:
@@ -68,7 +69,7 @@ def list_contexts() -> list[str]:
 
 
 def load(name: str) -> dict[str, Any]:
-    """Raises CliError where there is no such context."""
+    """Load a context. Raises CliError if it does not exist."""
     found = _read_json(_context_path(name)) if _is_valid_name(name) else None
     if found is None:
         raise CliError(f'context "{name}" does not exist: `shoal context ls` shows those that do')
@@ -81,7 +82,7 @@ def save(context: dict[str, Any]) -> None:
 
 
 def save_tls_files(name: str, files: dict[str, bytes]) -> dict[str, str]:
-    """Put an imported context's files where only this user reads them; their paths by the same keys."""
+    """Write a context's TLS files, readable only by this user, and return their paths under the same keys."""
     target = _tls_dir(name)
     try:
         os.makedirs(target, mode=0o700, exist_ok=True)
@@ -125,7 +126,7 @@ def _read_json(path: str) -> dict[str, Any] | None:
 
 
 def _parse_json(data: bytes) -> Any:
-    """As we write it, or as an editor saved it; the reader for those loads more than most commands need."""
+    """Parse JSON. Fall back to the slower-loading text decoder only if an editor saved the file in another encoding."""
     try:
         return decode(data)
     except ValueError:

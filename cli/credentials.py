@@ -1,4 +1,4 @@
-"""Accounts of registries, kept where docker keeps them: ~/.docker/config.json (DOCKER_CONFIG), or a credential helper."""
+"""Stores registry credentials where Docker does: in ~/.docker/config.json (or DOCKER_CONFIG), or in a credential helper."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 class CredentialStore:
-    """One file; read anew for each object."""
+    """Reads and writes the credentials in Docker's config file. Each instance loads the file once."""
 
     def __init__(self, environment: Mapping[str, str] = os.environ) -> None:
         folder = environment.get("DOCKER_CONFIG") or os.path.join(environment.get("HOME") or "/root", ".docker")
@@ -37,7 +37,7 @@ class CredentialStore:
         return found
 
     def get(self, server: str) -> RegistryAuth:
-        """Empty where none is kept."""
+        """Return the credentials for a registry, or {} if none are stored."""
         if helper := self._helper_name(server):
             found = _run_helper(helper, "get", server)
             return _parse_helper_credentials(server, json.loads(found)) if found else {}
@@ -52,7 +52,7 @@ class CredentialStore:
         return account | ({"identitytoken": entry["identitytoken"]} if entry.get("identitytoken") else {})
 
     def get_all(self) -> dict[str, RegistryAuth]:
-        """All that are kept, by registry: for a build, whose images may come from any."""
+        """Return all stored credentials by registry. A build needs them all, because it may pull from any registry."""
         servers = {*(self._config.get("auths") or {}), *(self._config.get("credHelpers") or {})}
         failures = set[str]()
         if helper := self._config.get("credsStore"):
@@ -60,7 +60,7 @@ class CredentialStore:
         return self.get_many(servers, failures)
 
     def get_many(self, servers: Iterable[str], failures: Iterable[str] = ()) -> dict[str, RegistryAuth]:
-        """Those that are kept for these registries. Helpers that fail are only warned of: the images may be public."""
+        """Return the stored credentials for these registries. A failing helper only causes a warning, since the images may be public."""
         failed = {*failures}
         found = {server: _call_recording_failure(failed, self.get, server) for server in sorted(servers)}
         for failure in sorted(failed):
@@ -68,7 +68,7 @@ class CredentialStore:
         return {server: account for server, account in found.items() if account}
 
     def save(self, server: str, account: RegistryAuth) -> str:
-        """Where it went, to be shown."""
+        """Store credentials and return a description of where they were stored."""
         if helper := self._helper_name(server):
             secret = account.get("identitytoken") or account["password"]
             name = _TOKEN_USERNAME if account.get("identitytoken") else account["username"]
@@ -83,7 +83,7 @@ class CredentialStore:
         return self._path
 
     def remove(self, server: str) -> bool:
-        """Whether there was one."""
+        """Delete a registry's credentials and return whether there were any."""
         if helper := self._helper_name(server):
             _run_helper(helper, "erase", server)
             return True
@@ -108,12 +108,12 @@ class CredentialStore:
 
 
 def encode_auth_header(account: Mapping[str, Any]) -> str:
-    """The value of X-Registry-Auth; with accounts by registry, that of X-Registry-Config."""
+    """Encode an X-Registry-Auth value or, given credentials by registry, an X-Registry-Config value."""
     return base64.urlsafe_b64encode(json.dumps(account).encode()).decode()
 
 
 def registry_server(image: str) -> str:
-    """The registry that an image's name belongs to, as accounts are filed."""
+    """Return the key under which the credentials for an image's registry are stored."""
     first, slash, _ = image.partition("/")
     if slash and (any(mark in first for mark in ".:") or first == "localhost"):
         return DOCKER_HUB_SERVER if first in ("docker.io", "index.docker.io") else first
@@ -121,13 +121,13 @@ def registry_server(image: str) -> str:
 
 
 def image_auth_headers(image: str) -> dict[str, str]:
-    """The headers that a request about this image needs."""
+    """Return the X-Registry-Auth header for a request about one image."""
     server = registry_server(image)
     return {"X-Registry-Auth": encode_auth_header(CredentialStore().get_many([server]).get(server, {}))}
 
 
 def stack_auth_headers(images: Iterable[str]) -> dict[str, str]:
-    """The same for a request about several images."""
+    """Return the X-Registry-Config header for a request about several images."""
     return {
         "X-Registry-Config": encode_auth_header(
             CredentialStore().get_many({registry_server(image) for image in images})
@@ -154,7 +154,7 @@ def _call_recording_failure(failures: set[str], work: Callable[..., T], *argumen
 
 
 def _run_helper(helper: str, verb: str, text: str) -> str:
-    """Its answer; empty where it has nothing."""
+    """Run a credential helper and return its output, or "" if it has no credentials."""
     import subprocess
 
     program = f"docker-credential-{helper}"

@@ -1,6 +1,6 @@
-"""Which daemon to talk to: parsing addresses, and choosing among flags, environment and contexts.
+"""Selects the daemon to connect to, and parses its address.
 
-The first of these wins: -H; --context; SHOAL_HOST, DOCKER_HOST; SHOAL_CONTEXT, DOCKER_CONTEXT; the context in use;
+In order of precedence: -H; --context; SHOAL_HOST, DOCKER_HOST; SHOAL_CONTEXT, DOCKER_CONTEXT; the current context;
 unix:///run/shoal/shoal.sock.
 """
 
@@ -21,7 +21,7 @@ TLS_PORT, PLAIN_PORT = 2376, 2375
 
 
 class _ValueObject:
-    """Equal where all fields are."""
+    """Makes subclasses compare equal if all their attributes are equal."""
 
     def __eq__(self, other: object) -> bool:
         return type(self) is type(other) and vars(self) == vars(other)
@@ -30,14 +30,14 @@ class _ValueObject:
 
 
 class TlsConfig(_ValueObject):
-    """Files of the client's side of TLS, and whether the server's certificate is verified."""
+    """Holds the paths of the client's TLS files, and whether to verify the server's certificate."""
 
     def __init__(self, ca: str = "", cert: str = "", key: str = "", verify: bool = True) -> None:
         self.ca, self.cert, self.key, self.verify = ca, cert, key, verify
 
 
 class Endpoint(_ValueObject):
-    """Where a daemon listens: `path` of a UNIX socket, or `host` and `port`."""
+    """Holds a daemon's address: the `path` of a UNIX socket, or `host` and `port`."""
 
     def __init__(self, url: str, path: str = "", host: str = "", port: int = 0, tls: TlsConfig | None = None) -> None:
         self.url, self.path, self.host, self.port, self.tls = url, path, host, port, tls
@@ -48,7 +48,7 @@ class Endpoint(_ValueObject):
 
 
 class ConnectionOptions:
-    """The global options that choose the daemon, as they were given."""
+    """Holds the global options that select the daemon."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class ConnectionOptions:
 
 
 def resolve_endpoint(choice: ConnectionOptions, env: Mapping[str, str] = os.environ) -> Endpoint:
-    """The endpoint of the daemon. Raises CliError for a contradiction, an unknown context or a bad address."""
+    """Return the selected daemon's endpoint. Raises CliError for conflicting options, an unknown context or an invalid address."""
     if choice.host and choice.context:
         raise CliError("conflicting options: give either -H or --context, not both")
     host = choice.host or ("" if choice.context else env.get("SHOAL_HOST") or env.get("DOCKER_HOST") or "")
@@ -76,7 +76,7 @@ def resolve_endpoint(choice: ConnectionOptions, env: Mapping[str, str] = os.envi
 
 
 def context_name(asked: str, host: str = "", env: Mapping[str, str] = os.environ) -> str:
-    """The name of the context in force; "default" where a host was named or nothing was chosen."""
+    """Return the name of the effective context, which is "default" if a host was given or nothing was selected."""
     if asked:
         return asked
     if host:

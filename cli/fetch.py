@@ -1,4 +1,4 @@
-"""Pulling an image with progress: for `shoal pull`, and for commands that miss one."""
+"""Pulls images, for `shoal pull` and for commands that find an image missing."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from cli.show.progress import print_progress_messages
 
 
 def pull_image(client: Client, repository: str, tag: str, *, platform: str | None = None, quiet: bool = False) -> None:
-    """Pull with progress; it goes to stderr where `quiet` is False and stdout is kept for others. Raises ApiError."""
+    """Pull an image, printing progress to stdout unless `quiet`. Raises ApiError."""
     query = {"fromImage": repository, "tag": tag or None, "platform": platform}
     headers = image_auth_headers(repository)
     with client.stream("POST", "/images/create", query=query, headers=headers) as response:

@@ -1,4 +1,4 @@
-"""click's commands, made of our declarations: for help, for completion, and to say what is wrong with a line."""
+"""Converts the command declarations to click commands, for help, completion and usage errors."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _HELP_WIDTH = 120
 
 
 class LazyGroup(click.Group):
-    """A group over a table of entries, which are loaded only when they are used. `session`: made of the options before all commands."""
+    """Loads the commands of a catalog table on demand. `session` creates the Session from the global options."""
 
     session: Callable[..., Any]
 
@@ -58,7 +58,7 @@ class LazyGroup(click.Group):
 
 
 class ClickCommand(click.Command):
-    """One of our commands with Docker's manners: switches with values, a usage line in Docker's words, examples in the help."""
+    """Adapts a command to click, with Docker's conventions: boolean flags with values, its usage line, and examples in the help."""
 
     def __init__(self, name: str, declared: Command) -> None:
         settings = {
@@ -135,7 +135,7 @@ def _to_click_type(kind: Any) -> Any:
 
 
 class _ClickValueType(click.ParamType):  # type: ignore[type-arg]
-    """A value read by one of our parsers; `name` is what the help calls it."""
+    """Adapts a ValueType to click."""
 
     def __init__(self, kind: Any) -> None:
         self.name, self._read = kind.name, kind.read
@@ -162,7 +162,7 @@ def _to_click_callback(
 
 
 def create_root_group(declared: Command) -> LazyGroup:
-    """The whole command line; `declared` has the options before the command's name."""
+    """Create the root command group. `declared` holds the global options."""
     group = LazyGroup(
         table=catalog.ROOT,
         params=[_to_click_parameter(parameter) for parameter in declared.parameters],
@@ -190,7 +190,7 @@ def _format_usage_error(error: click.UsageError, args: list[str]) -> str:
 
 
 def run(group: click.Group, args: list[str]) -> int:
-    """Run a line, say what is wrong with it or give the help that it asks for; returns the exit code."""
+    """Run a command line through click, printing help or usage errors, and return the exit code."""
     try:
         with group.make_context("shoal", args) as ctx:
             group.invoke(ctx)

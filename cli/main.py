@@ -1,4 +1,4 @@
-"""The entry point: global options, and how failures become sentences and exit codes. Nothing ends in a traceback."""
+"""Provides the entry point: parses global options, and turns failures into messages and exit codes instead of tracebacks."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def options(
 
 
 def main() -> int:
-    """Run the command line of this process; returns its exit code."""
+    """Run this process's command line and return the exit code."""
     if "_SHOAL_COMPLETE" in os.environ:
         from cli.commands.completion import run_completion
 
@@ -61,7 +61,7 @@ def main() -> int:
 
 
 def run(args: list[str]) -> int:
-    """Run one command line and say what went wrong; returns the exit code."""
+    """Run one command line, print any error, and return the exit code."""
     try:
         code = _dispatch(args)
         sys.stdout.flush()
@@ -91,7 +91,7 @@ def _dispatch(args: list[str]) -> int:
 
 
 def _parse_args(args: list[str]) -> Context | None:
-    """The command with all that was given; None where only the version is asked for. Raises quick.Unsure."""
+    """Parse the command line with the fast parser. Return None for --version. Raises FallbackToClick."""
     given, rest = quick.split_options(options, args)
     found = Context(options, {}, None, "shoal")
     quick.fill_params(options, given, found)
@@ -112,7 +112,7 @@ def _parse_args(args: list[str]) -> Context | None:
 
 def _report_error(message: str, code: int) -> int:
     if "@" in message:
-        from common.masking import mask_credentials  # costs a start its time
+        from common.masking import mask_credentials  # imported lazily to keep startup fast
 
         message = mask_credentials(message)
     if message:
@@ -122,7 +122,7 @@ def _report_error(message: str, code: int) -> int:
 
 
 def _handle_broken_pipe() -> int:
-    """The reader of our output is gone: leave without a word, and keep the interpreter's last flush silent too."""
+    """Exit silently after stdout was closed by its reader, and prevent an error from the interpreter's final flush."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     return 1
 

@@ -1,4 +1,4 @@
-"""What a command receives: the global options, and the daemon's client made on first use."""
+"""Defines the session that commands receive."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from cli.endpoint import ConnectionOptions, Endpoint, resolve_endpoint
 
 
 class Session:
-    """One run of the command line. Commands that are declared with `@grammar.pass_session` get it."""
+    """Holds the global options and a lazily created API client. Commands receive it through `@grammar.pass_session`."""
 
     def __init__(self, choice: ConnectionOptions, debug: bool = False) -> None:
         self.connection_options = choice

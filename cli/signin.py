@@ -1,5 +1,8 @@
-"""`shoal login tcp://HOST:PORT`: in a browser at the cluster's OpenID Connect provider, whose answer comes back to a port on loopback
-(RFC 8252). What it leads to is a context with a certificate, which `docker` could use too."""
+"""Implements `shoal login tcp://HOST:PORT`.
+
+The user signs in to the cluster's OpenID Connect provider in a browser, which is then redirected to a loopback port (RFC 8252).
+The result is a context with a client certificate, which `docker` could also use.
+"""
 
 from __future__ import annotations
 
@@ -23,13 +26,13 @@ from common.identity.csr import generate_key_and_csr
 from common.textfiles import read_text
 
 SIGN_IN_PATH = "/shoal/v1/sign-in"
-SIGN_IN_TIMEOUT = 300.0  # seconds that somebody may take to sign in
+SIGN_IN_TIMEOUT = 300.0  # seconds
 _SUCCESS_PAGE = "You are signed in to the cluster. Close this window, and go on at the command line."
 _FAILURE_PAGE = "The sign-in did not work. The command line says why."
 
 
 def sign_in(server: str, choice: ConnectionOptions) -> None:
-    """Raises CliError."""
+    """Sign in through the browser, and create or renew the context. Raises CliError."""
     name = choice.context or parse_daemon_address(server).host
     authority = choice.cacert or _existing_ca_file(name, server)
     endpoint = parse_daemon_address(server, TlsConfig(ca=authority))
@@ -47,7 +50,7 @@ def sign_in(server: str, choice: ConnectionOptions) -> None:
 
 
 def _existing_ca_file(name: str, server: str) -> str:
-    """Of the context that an earlier sign-in made, which this one renews. Raises CliError."""
+    """Return the CA file of the existing context that this sign-in renews, or "". Raises CliError."""
     contexts.check_name(name)
     if name not in contexts.list_contexts():
         return ""
@@ -60,7 +63,7 @@ def _existing_ca_file(name: str, server: str) -> str:
 
 
 def _authorization_url(client: Client, listener: _CallbackServer, verifier: str, nonce: str) -> str:
-    """Of the provider's page for this sign-in. Raises CliError."""
+    """Build the provider's authorization URL, with a PKCE challenge. Raises CliError."""
     try:
         where = client.get(SIGN_IN_PATH)["address"]
     except ApiError as error:
@@ -86,7 +89,7 @@ def _save_context(name: str, endpoint: Endpoint, authority: str, key: str, answe
 
 
 class _CallbackServer(HTTPServer):
-    """Hears the provider's answer, by a browser of this machine. Others that come are told nothing, and waited out."""
+    """Receives the provider's redirect on loopback. Requests with the wrong `state` get a 404 and are otherwise ignored."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _CallbackHandler)
@@ -98,7 +101,7 @@ class _CallbackServer(HTTPServer):
         return f"http://127.0.0.1:{self.server_port}/"
 
     def wait_for_code(self) -> str:
-        """The code. Raises CliError."""
+        """Wait for the redirect and return the authorization code. Raises CliError."""
         end = time.monotonic() + SIGN_IN_TIMEOUT
         while not (self.code or self.failure):
             self.timeout = end - time.monotonic()
@@ -112,7 +115,7 @@ class _CallbackServer(HTTPServer):
 
 class _CallbackHandler(BaseHTTPRequestHandler):
     server: _CallbackServer
-    timeout = 5.0  # seconds for a browser that connects and says nothing
+    timeout = 5.0  # seconds to wait on an idle connection
 
     def do_GET(self) -> None:
         given = {name: values[0] for name, values in parse_qs(urlsplit(self.path).query).items()}
@@ -134,4 +137,4 @@ class _CallbackHandler(BaseHTTPRequestHandler):
         self.wfile.write(text)
 
     def log_message(self, *_: object) -> None:
-        """The address has the code."""
+        """Suppress logging, because the URL contains the authorization code."""

@@ -1,6 +1,6 @@
-"""Texts of others for people's eyes: what a terminal would obey, or show in another order than it is written, becomes visible.
+"""Escapes untrusted text, so that a terminal neither interprets control sequences in it nor reorders it.
 
-Errors of registries and tasks, labels, and commands in images may hold anything. JSON and `--format` give them exactly.
+Errors from registries and tasks, labels, and commands in images may contain anything. JSON and `--format` output is not escaped.
 """
 
 from __future__ import annotations
@@ -9,22 +9,22 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-_ALLOWED_CHARS = "\t\u00ad\u200c\u200d"  # the tab, the soft hyphen, and the joiners that emoji and many scripts need
-_INVISIBLE_CATEGORIES = ("Cc", "Cf", "Cs", "Zl", "Zp")  # Unicode's categories of what has no shape
+_ALLOWED_CHARS = "\t\u00ad\u200c\u200d"  # tab, soft hyphen, and the joiners that emoji and many scripts need
+_INVISIBLE_CATEGORIES = ("Cc", "Cf", "Cs", "Zl", "Zp")  # Unicode categories without a glyph
 
 
 def escape_controls(text: str) -> str:
-    """Control characters, line breaks among them, and marks that turn the direction of writing, as \\x1b, \\n, \\u202e."""
+    """Replace control characters, including newlines, and bidirectional marks with backslash escapes."""
     return text if text.isprintable() else "".join(map(_escape_char, text))
 
 
 def escape_multiline(text: str) -> str:
-    """The same for a text of several lines."""
+    """Escape control characters, but keep newlines."""
     return text if text.isprintable() else "\n".join(map(escape_controls, text.split("\n")))
 
 
 def print_escaped(lines: Iterable[str]) -> None:
-    """Print texts, each as a line."""
+    """Print each line with its control characters escaped."""
     for line in lines:
         print(escape_controls(line))
 

@@ -1,4 +1,4 @@
-"""Work that blocks, maybe for ever: nobody has to wait for it, nor has the process to stay for it."""
+"""Runs blocking calls that may never return, without delaying process exit."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ T = TypeVar("T")
 
 
 def run_in_daemon_thread(work: Callable[[], T], name: str) -> Future[T]:
-    """What comes of it, in a thread of its own. Who does not wait any more does not cancel it for others."""
+    """Run `work` in a new daemon thread and return its future. The future cannot be canceled, so waiters do not affect each other."""
     answer: Future[T] = Future()
     answer.set_running_or_notify_cancel()
 

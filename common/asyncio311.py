@@ -1,4 +1,4 @@
-"""What asyncio gets wrong in Python before 3.11.4, as Debian 12 has it. Programs mend it before they run an event loop."""
+"""Works around asyncio bugs in Python before 3.11.4, which Debian 12 ships. Call `patch_asyncio` before starting an event loop."""
 
 from __future__ import annotations
 
@@ -17,8 +17,10 @@ def patch_asyncio() -> None:
 
 
 class Timeout(asyncio.Timeout):  # type: ignore[misc] # final only for type checkers
-    """Once a task was cancelled and went on, as after a TaskGroup that failed while it ended, every later time limit would cancel it, too,
-    in place of a TimeoutError."""
+    """Raises TimeoutError even in a task that survived an earlier cancellation, such as a TaskGroup that failed while exiting.
+
+    The unpatched class raises CancelledError for every later timeout in such a task.
+    """
 
     async def __aenter__(self) -> Timeout:
         await super().__aenter__()
@@ -44,7 +46,7 @@ def _pending_cancellations() -> int:
 
 
 def _abort(transport: Any) -> None:
-    """One that was closed twice knows its protocol no more."""
+    """Abort the transport, unless closing it twice has already detached its protocol."""
     if transport._ssl_protocol is not None:
         _original_abort(transport)
 

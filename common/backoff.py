@@ -1,4 +1,4 @@
-"""Exponential backoff: each pause between tries that fail is longer than the one before, up to a longest one."""
+"""Computes retry delays with capped exponential backoff."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ T = TypeVar("T", float, timedelta)
 
 
 class Backoff:
-    """In seconds. `pause` is the one that is due next."""
+    """Tracks the delay between retries. `delay` is the next one, in seconds."""
 
     def __init__(self, first: float, longest: float, factor: float = 2.0) -> None:
         self._initial_delay = self.delay = first
@@ -17,7 +17,7 @@ class Backoff:
         self._factor = factor
 
     def next_delay(self) -> float:
-        """The pause that was due: the next one is longer."""
+        """Return the current delay and increase it for the next retry."""
         due, self.delay = self.delay, min(self.delay * self._factor, self._max_delay)
         return due
 
@@ -26,5 +26,5 @@ class Backoff:
 
 
 def backoff_delay(times: int, first: T, longest: T) -> T:
-    """The pause after so many others, for who only counts them. One that begins as `longest`, or longer, stays as it is."""
+    """Return `first` doubled `times` times, capped at `longest`. If `first` already exceeds the cap, return it unchanged."""
     return min(first * 2 ** min(times, 16), max(first, longest))

@@ -1,9 +1,9 @@
-"""The file that `shoal cluster backup` writes: a head that says what it is, and the cluster's state, sealed by a passphrase.
+"""Defines the file format of `shoal cluster backup`: a header, followed by the cluster state encrypted with a passphrase.
 
-    MAGIC · length of the head (4 bytes, big-endian) · head (MessagePack) · body · SHA-256 of all that
+    MAGIC · header length (4 bytes, big-endian) · header (MessagePack) · body · SHA-256 of everything before
 
-The command line seals and opens, so that no passphrase reaches a daemon; between the two a backup travels unsealed. What is
-in it is as secret as a manager's disk: the key that opens all of the cluster's secrets.
+The CLI encrypts and decrypts, so the passphrase never reaches a daemon and the backup is unencrypted between the two. A backup is
+as sensitive as a manager's disk, because it contains the key to all of the cluster's secrets.
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ if TYPE_CHECKING:
 MAGIC = b"shoal cluster backup\n"
 FORMAT = 1
 SALT_SIZE, NONCE_SIZE = 16, 12  # bytes
-SCRYPT_COST = 1 << 16  # scrypt's n, with r=8 and p=1: 64 MiB of memory and a fraction of a second for each guess
-_MAX_SCRYPT_COST = 1 << 20  # what a file may ask for
-_DIGEST_SIZE = 32  # bytes of a SHA-256
+SCRYPT_COST = 1 << 16  # scrypt's n; with r=8 and p=1, a guess costs 64 MiB and a fraction of a second
+_MAX_SCRYPT_COST = 1 << 20  # highest cost accepted from a file
+_DIGEST_SIZE = 32  # bytes
 BACKUP_PATH = "/shoal/v1/cluster/backup"
-RESTORE_PATH = "/shoal/v1/restore"  # of the manager alone: clients ask the daemon, at /shoal/v1/cluster/restore
+RESTORE_PATH = "/shoal/v1/restore"  # manager only; clients call the daemon at /shoal/v1/cluster/restore
 
 Bytes = bytes | memoryview
 _encode = msgspec.msgpack.Encoder().encode
 
 
 class EncryptionParams(msgspec.Struct, frozen=True):
-    """scrypt's parameters, and AES-256-GCM's nonce."""
+    """Holds the scrypt parameters and the AES-256-GCM nonce."""
 
     salt: bytes
     nonce: bytes
@@ -41,7 +41,7 @@ class EncryptionParams(msgspec.Struct, frozen=True):
 
 
 class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
-    """`made` in ISO 8601. Nothing here is secret; where the body is sealed, the head is sealed with it."""
+    """Describes a backup in plain text. If the body is encrypted, the header is authenticated with it. `made` is an ISO 8601 time."""
 
     format: int = FORMAT
     cluster_id: str
@@ -50,23 +50,23 @@ class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BackupContent(msgspec.Struct, frozen=True, kw_only=True):
-    """The body: a snapshot of the store at `revision`, and the key that the Vault seals with (manager/state/vault.py)."""
+    """Holds a snapshot of the store at `revision` and the Vault's encryption key (manager/state/vault.py)."""
 
     cluster_key: bytes
     revision: int
     state: bytes
-    other_keys: list[bytes] = []  # that it had, or was about to have
+    other_keys: list[bytes] = []  # previous and upcoming cluster keys
 
 
 class SnapshotOutline(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """How a snapshot of the store begins (manager/store/codec.py): each object's kind, and the object as it is in common.model."""
+    """Decodes the leading fields of a store snapshot (manager/store/codec.py). Each object is a kind and a raw common.model value."""
 
     revision: int
     objects: list[tuple[str, msgspec.Raw]]
 
 
 class PrepareRestoreRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """What a daemon asks its manager to make ready: `address` is where it will be reached, `csr` and `log_key` its own."""
+    """Asks a daemon's own manager to prepare a restore. `address`, `csr` and `log_key` belong to the restoring node."""
 
     address: str
     csr: str
@@ -75,17 +75,17 @@ class PrepareRestoreRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def pack_backup(cluster_id: str, made: str, content: BackupContent) -> bytes:
-    """An unsealed backup."""
+    """Build an unencrypted backup."""
     return _assemble(BackupHeader(cluster_id=cluster_id, made=made), msgspec.msgpack.encode(content))
 
 
 def read_backup_header(data: Bytes) -> BackupHeader:
-    """Raises InvalidArgument where it is no backup, a damaged one, or one of a later version."""
+    """Return the header. Raises InvalidArgument if the data is not a backup, is corrupt or has a newer format."""
     return _split(data)[0]
 
 
 def encrypt_backup(data: bytes, passphrase: bytes) -> bytes:
-    """A backup that only the passphrase opens, of an unsealed one."""
+    """Encrypt a backup with the passphrase."""
     head, body = _split(data)
     sealing = EncryptionParams(os.urandom(SALT_SIZE), os.urandom(NONCE_SIZE), SCRYPT_COST)
     sealed_head = msgspec.structs.replace(head, sealing=sealing)
@@ -93,7 +93,7 @@ def encrypt_backup(data: bytes, passphrase: bytes) -> bytes:
 
 
 def decrypt_backup(data: bytes, passphrase: bytes) -> bytes:
-    """The reverse. Raises Unauthorized where it is another passphrase."""
+    """Decrypt a backup. Raises Unauthorized if the passphrase is wrong."""
     from cryptography.exceptions import InvalidTag
 
     head, body = _split(data)
@@ -110,7 +110,7 @@ def decrypt_backup(data: bytes, passphrase: bytes) -> bytes:
 
 
 def unpack_backup(data: bytes) -> BackupContent:
-    """What is in an unsealed backup. Raises InvalidArgument."""
+    """Return the content of an unencrypted backup. Raises InvalidArgument."""
     head, body = _split(data)
     if head.sealing is not None:
         raise InvalidArgument("the backup is sealed: open it with its passphrase (`shoal cluster restore`)")
@@ -143,7 +143,7 @@ def _split(data: Bytes) -> tuple[BackupHeader, memoryview]:
 
 
 def _check_format(head: memoryview) -> None:
-    """A later version's head may differ in all but this."""
+    """Check the format number first, because it is the only header field that newer versions must keep."""
     try:
         found = msgspec.msgpack.decode(head)["format"]
     except (msgspec.DecodeError, LookupError, TypeError, ValueError):

@@ -1,4 +1,4 @@
-"""Who asks: known where a request comes in, and told to the managers with everything that it makes them do."""
+"""Tracks the caller of the current API request, and forwards that identity to managers with every call it causes."""
 
 from __future__ import annotations
 
@@ -8,15 +8,16 @@ from contextvars import ContextVar
 
 import msgspec
 
-CALLER_HEADER = "X-Shoal-Caller"  # between a node's daemon and its manager alone: clients cannot send it on
-FORWARDED_HEADER = "X-Api-Version"  # of requests that a client made, and its node hands on to the manager
+CALLER_HEADER = "X-Shoal-Caller"  # only from a daemon to its manager; stripped from client requests
+FORWARDED_HEADER = "X-Api-Version"  # marks a client request that the node forwards to the manager
 ADMIN, DEPLOY, VIEW, METRICS = ROLES = ("admin", "deploy", "view", "metrics")
 
 
 class Caller(msgspec.Struct, frozen=True, gc=False):
-    """`name` of a user of the cluster, of a client's certificate or of the machine; "" where a daemon acts by itself.
+    """Identifies the sender of a request.
 
-    `stacks`: those that a role is confined to. `address`: "" for who came by a UNIX socket.
+    `name` is a cluster user, a client certificate's name or a local user; it is empty for the daemon's own requests. `stacks` are
+    the stacks that the role is confined to. `address` is empty for a UNIX socket.
     """
 
     name: str = ""
@@ -30,22 +31,22 @@ _current: ContextVar[Caller] = ContextVar("caller", default=DAEMON)
 
 
 def current() -> Caller:
-    """Whose request is being served."""
+    """Return the caller of the request being served."""
     return _current.get()
 
 
 def set_caller(caller: Caller) -> None:
-    """For the rest of this request, and of what it starts."""
+    """Set the caller for the rest of this request and for the tasks it starts."""
     _current.set(caller)
 
 
 def caller_headers() -> dict[str, str]:
-    """What tells a manager who makes this daemon ask."""
+    """Return the headers that identify the current caller to a manager."""
     caller = current()
     return {} if caller == DAEMON else {CALLER_HEADER: urlsafe_b64encode(msgspec.json.encode(caller)).decode()}
 
 
 def caller_from_headers(headers: Mapping[str, str]) -> Caller:
-    """Who makes a daemon ask its manager."""
+    """Return the caller that a daemon identified in its request to the manager."""
     text = headers.get(CALLER_HEADER)
     return msgspec.json.decode(urlsafe_b64decode(text), type=Caller) if text else DAEMON

@@ -1,4 +1,4 @@
-"""What a container may do beyond a plain process where nobody asks for more: Docker's default capabilities."""
+"""Lists the Linux capabilities that Docker gives a container by default."""
 
 from __future__ import annotations
 

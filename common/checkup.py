@@ -1,6 +1,7 @@
-"""What `shoal doctor` finds: all that makes a node or its cluster unwell, each with the next step.
+"""Defines the findings of `shoal doctor`: problems of a node or cluster, each with a suggested fix.
 
-Asked for by POST: of a daemon at CHECKUP, which asks a manager for all nodes at CLUSTER, and that each node in its session.
+The client POSTs to a daemon at CHECKUP_PATH. The daemon calls a manager at CLUSTER_CHECKUP_PATH, which queries each node over its
+session.
 """
 
 from __future__ import annotations
@@ -15,24 +16,26 @@ from common.identity.certificate import Certificate
 from common.model.base import EngineSpec
 
 CHECKUP_PATH = "/shoal/v1/checkup"  # on the daemon's socket
-CLUSTER_CHECKUP_PATH = "/shoal/v1/cluster-checkup"  # on a manager's
-STOP_IMPACT_PATH = "/shoal/v1/absence"  # the same, with a node behind it
+CLUSTER_CHECKUP_PATH = "/shoal/v1/cluster-checkup"  # on the manager's socket
+STOP_IMPACT_PATH = "/shoal/v1/absence"  # on the manager's socket, followed by a node
 
-ERROR, WARNING, UNKNOWN, REPAIRED = LEVELS = ("error", "warning", "unknown", "repaired")  # worst first
-MEMBERSHIP = "membership"  # the topic of what keeps a node from its cluster
+ERROR, WARNING, UNKNOWN, REPAIRED = LEVELS = ("error", "warning", "unknown", "repaired")  # most severe first
+MEMBERSHIP = "membership"  # topic of problems that disconnect a node from its cluster
 _DAY = 86400.0
-_EXPIRY_WARNING_PERIOD = (
-    30 * _DAY
-)  # seconds before its end in which a certificate is told, unless it is a short one: as packaging/monitoring does
-CLOCK_SKEW_WARNING = 2.0  # seconds between clocks: nobody sees less
-CLOCK_SKEW_ERROR = 300.0  # and nodes begin to refuse one another's grants at 600 (common/grants.py)
+# seconds; same threshold as packaging/monitoring, reduced for short-lived certificates
+_EXPIRY_WARNING_PERIOD = 30 * _DAY
+CLOCK_SKEW_WARNING = 2.0  # seconds; smaller skew is not noticeable
+CLOCK_SKEW_ERROR = 300.0  # seconds; at 600, nodes reject each other's grants (common/grants.py)
 
 T = TypeVar("T")
 
 
 class Finding(msgspec.Struct, frozen=True, kw_only=True):
-    """`level`: error (something does not work), warning (it soon may not), unknown (it could not be looked at) or repaired. `text`
-    says what is wrong, `next` what to do. `node`: a hostname, empty for the cluster."""
+    """Reports the result of one check.
+
+    `level` is error (broken), warning (may break soon), unknown (the check could not run) or repaired. `text` describes the
+    problem and `next` the fix. `node` is a hostname, or empty for the whole cluster.
+    """
 
     level: str
     topic: str
@@ -42,27 +45,30 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CheckupRequest(EngineSpec, frozen=True, kw_only=True):
-    """`repair`: put right what can safely be."""
+    """Requests a checkup. With `repair`, problems that are safe to fix are fixed."""
 
     repair: bool = False
 
 
 class Checkup(msgspec.Struct, frozen=True, kw_only=True):
-    """`nodes`: hostnames of those that were looked at."""
+    """Holds the findings and the hostnames of the checked nodes."""
 
     nodes: list[str] = []
     findings: list[Finding] = []
 
 
 class ClusterCheckup(Checkup, frozen=True, kw_only=True):
-    """What a manager answers. `silent`: a finding about each node that could not be asked, by its id."""
+    """Holds a manager's response. `silent` maps the ID of each unreachable node to a finding about it."""
 
     silent: dict[str, Finding] = {}
 
 
 class StopImpact(msgspec.Struct, frozen=True, kw_only=True):
-    """`findings`: what would not work while the node is away; `node` is its name, `state` that of its status. `returning`: running
-    containers outside of services that start again with the machine."""
+    """Predicts the impact of stopping a node.
+
+    `findings` lists what would break while it is down. `node` is its name and `state` its status. `returning` counts the running
+    standalone containers that restart when the machine boots.
+    """
 
     node_id: str
     node: str
@@ -72,7 +78,7 @@ class StopImpact(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def run_check(check: Callable[[T], Iterable[Finding]], subject: T) -> list[Finding]:
-    """What one check finds; its name is its topic."""
+    """Run a check and return its findings. If it raises, report that with the function's name as the topic."""
     try:
         return [*check(subject)]
     except Exception as error:  # noqa: BLE001 (one check that fails must not hide what the others find)
@@ -80,7 +86,7 @@ def run_check(check: Callable[[T], Iterable[Finding]], subject: T) -> list[Findi
 
 
 async def await_check(topic: str, check: Awaitable[list[Finding]]) -> list[Finding]:
-    """The same of one that has to wait for others."""
+    """Await a check and return its findings. If it raises, report that under `topic`."""
     try:
         return await check
     except Exception as error:  # noqa: BLE001 (as above)
@@ -92,12 +98,15 @@ def check_failed_finding(topic: str, reason: str) -> Finding:
 
 
 def sort_findings(findings: Iterable[Finding]) -> list[Finding]:
-    """Worst first. What a node that is cut off says of the others follows from that."""
+    """Sort by severity.
+
+    Membership findings come first within a level, because they explain what a disconnected node reports about others.
+    """
     return sorted(findings, key=lambda one: (LEVELS.index(one.level), one.topic != MEMBERSHIP, one.node, one.topic))
 
 
 def network_finding(found: Difference) -> Finding:
-    """A difference of the kernel's network, as the network's doctor tells it."""
+    """Convert a difference found by `network doctor` to a finding."""
     where = f"network {found.network}: " if found.network else ""
     if found.thing.startswith(FORWARDING_BLOCKED):
         return Finding(
@@ -112,7 +121,7 @@ def network_finding(found: Difference) -> Finding:
 
 
 def expiry_findings(what: str, certificate: Certificate, now: float, step: str) -> Iterator[Finding]:
-    """About a certificate that is over, or has less than a quarter of its time left."""
+    """Yield a finding if the certificate has expired, or has less than 30 days and less than a quarter of its lifetime left."""
     left, whole = certificate.not_after - now, certificate.not_after - certificate.not_before
     if left <= 0:
         yield Finding(level=ERROR, topic="certificates", text=f"the certificate of {what} is over", next=step)
@@ -122,7 +131,7 @@ def expiry_findings(what: str, certificate: Certificate, now: float, step: str) 
 
 
 def clock_skew_findings(ahead: float, behind: float, other: str = "the manager's") -> Iterator[Finding]:
-    """Seconds by which the node's clock is at least ahead of the `other` one, or behind it."""
+    """Yield a finding if the node's clock is skewed. `ahead` and `behind` are lower bounds in seconds, relative to the `other` clock."""
     apart = max(ahead, behind)
     if apart > CLOCK_SKEW_WARNING:
         text = f"the clock of this node is {apart:.0f} seconds {'ahead of' if ahead > behind else 'behind'} {other}"

@@ -1,4 +1,4 @@
-"""What managers and nodes both refuse of a container."""
+"""Validates container settings that both managers and workers check."""
 
 from __future__ import annotations
 
@@ -6,8 +6,7 @@ from common.errors import InvalidArgument, Unsupported
 
 
 def check_single_line(what: str, text: str) -> None:
-    """Of a text in a file of lines, as resolv.conf and hosts are. Raises InvalidArgument for a line break or another character without a
-    shape of its own."""
+    """Raise InvalidArgument if a value for a line-based file, such as resolv.conf or hosts, has a newline or unprintable character."""
     if not text.isprintable():
         raise InvalidArgument(f"invalid {what} {text!r}: line breaks and control characters cannot be part of it")
 

@@ -1,10 +1,10 @@
-"""What a request to an endpoint does, in words: "remove services"."""
+"""Describes API endpoints in words, such as "remove services", for permission errors."""
 
 from __future__ import annotations
 
 _PREFIXES = ("/shoal/v1/cluster", "/shoal/v1", "/dashboard")
 _VERBS_BY_METHOD = {"GET": "see", "HEAD": "see", "DELETE": "remove", "POST": "change", "PUT": "change"}
-_LABELS_BY_PREFIX = {  # by what a path begins with, where its words say nothing
+_LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/{cluster_path}": "use the cluster",
     "/address": "see the address",
     "/audit": "see who did what",
@@ -34,7 +34,7 @@ _LABELS_BY_PREFIX = {  # by what a path begins with, where its words say nothing
     "/volumes/targets": "see and change places for backups",
     "/watch": "follow the cluster",
 }
-_LABELS_BY_SEGMENT = {  # by the last word of a path, where that is no verb of what it is about
+_LABELS_BY_SEGMENT = {  # for final segments that are not a suitable verb
     "absence": "see whether nodes may stop",
     "archive": "copy files of containers",
     "attach": "attach to containers",
@@ -57,7 +57,7 @@ _LABELS_BY_SEGMENT = {  # by the last word of a path, where that is no verb of w
 
 
 def describe_endpoint(method: str, path: str) -> str:
-    """`path` is a route's, "/services/{id}/update"."""
+    """Describe what an endpoint does. `path` is a route pattern such as `/services/{id}/update`."""
     for prefix in _PREFIXES:
         path = path.removeprefix(prefix)
     for start, words in _LABELS_BY_PREFIX.items():

@@ -1,6 +1,6 @@
-"""What a .dockerignore leaves out of a build's context: patterns and their meaning, as Docker's. Pure.
+"""Matches paths against .dockerignore patterns with Docker's semantics. It performs no I/O.
 
-The last pattern that fits a path or one of its folders decides; "!" takes back in.
+The last pattern that matches a path or one of its parent directories wins. A leading "!" includes the path again.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from common.errors import InvalidArgument
 from common.textfiles import decode_text
 
-_MAX_REGEX_MEMORY = 64 << 20  # thousands of patterns
+_MAX_REGEX_MEMORY = 64 << 20  # enough for thousands of patterns
 
 
 def decode_dockerignore(data: bytes) -> str:
-    """The file's text; a byte that is no UTF-8 does no harm in a comment, and read_lines() refuses the others. Raises InvalidArgument."""
+    """Decode the file. Invalid UTF-8 is harmless in comments, and parse_dockerignore() rejects it elsewhere. Raises InvalidArgument."""
     try:
         return decode_text(data, "surrogateescape")
     except ValueError as error:
@@ -24,7 +24,7 @@ def decode_dockerignore(data: bytes) -> str:
 
 
 def parse_dockerignore(text: str) -> tuple[str, ...]:
-    """The patterns of a file, cleaned: without comments, empty lines and leading slashes. Raises InvalidArgument for a lone "!"."""
+    """Return the patterns without comments, blank lines and leading slashes. Raises InvalidArgument for invalid UTF-8 or a lone `!`."""
     found = [_clean(line) for line in text.split("\n") if not line.startswith("#")]
     for pattern in found:
         if not pattern.isascii() and not _is_valid_utf8(pattern):
@@ -57,28 +57,28 @@ def _clean(line: str) -> str:
 
 
 class IgnoreMatcher:
-    """Raises InvalidArgument for a pattern that is none."""
+    """Decides which paths are excluded. Raises InvalidArgument for an invalid pattern."""
 
     def __init__(self, patterns: Iterable[str]) -> None:
         self._rules = tuple(patterns)
         self._matching_rules = compile_patterns([rule.removeprefix("!") for rule in self._rules])
-        self._last_directory = ("", -1)  # the folder that was judged last: most paths come folder by folder
+        self._last_directory = ("", -1)  # cached, since paths mostly arrive grouped by directory
         self.has_negations = any(rule.startswith("!") for rule in self._rules)
 
     def excludes(self, path: str) -> bool:
-        """`path` relative to the context, with "/" between its parts."""
+        """Return whether a slash-separated path relative to the context is excluded."""
         last = self._last_matching_rule(path)
         return last >= 0 and not self._rules[last].startswith("!")
 
     def _last_matching_rule(self, path: str) -> int:
-        """The last rule for the path itself or a folder above it, -1 for none."""
+        """Return the index of the last rule that matches the path or a parent directory, or -1."""
         folder = path.rpartition("/")[0]
         if folder and folder != self._last_directory[0]:
             self._last_directory = (folder, self._last_matching_rule(folder))
         return max([self._last_directory[1] if folder else -1, *self._matching_rules(path)])
 
     def may_include_below(self, folder: str) -> bool:
-        """False where an excluded folder need not be looked into: no "!" can mean something in it."""
+        """Return whether a "!" rule could match inside an excluded directory. If not, the directory can be skipped."""
         return any(_may_match_below(rule[1:], folder) for rule in self._rules if rule.startswith("!"))
 
 
@@ -90,10 +90,10 @@ def _may_match_below(pattern: str, folder: str) -> bool:
 
 
 def compile_patterns(patterns: Collection[str]) -> Callable[[str], Sequence[int]]:
-    """Tells which of them a whole path fits, by number. Raises InvalidArgument for one that is none."""
+    """Return a function that gives the indexes of the patterns matching a whole path. Raises InvalidArgument for an invalid pattern."""
     if not patterns:
         return lambda _: ()
-    import re2  # only here: most commands and daemons never need it
+    import re2  # imported lazily: most processes never need it
 
     options = re2.Options()
     options.max_mem, options.log_errors = _MAX_REGEX_MEMORY, False
@@ -111,7 +111,7 @@ def compile_patterns(patterns: Collection[str]) -> Callable[[str], Sequence[int]
 
 
 def _glob_to_regex(pattern: str) -> str:
-    """Go's filepath.Match with "**" for any number of folders, as a regular expression. Raises InvalidArgument."""
+    """Convert a Go filepath.Match pattern, plus `**` for any number of directories, to a regex. Raises InvalidArgument."""
     found, position = "", 0
     while position < len(pattern):
         char = pattern[position]

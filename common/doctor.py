@@ -1,6 +1,7 @@
-"""What `network doctor` finds: differences between what the control plane wants of the network and what a node's kernel has.
+"""Defines the results of `network doctor`: differences between the desired network state and a node's kernel.
 
-Asked for by POST: of a daemon at DOCTOR, which asks a manager for all nodes at NODES, and that each node in its session.
+The client POSTs to a daemon at DOCTOR_PATH. The daemon calls a manager at CLUSTER_DOCTOR_PATH, which queries each node over its
+session.
 """
 
 from __future__ import annotations
@@ -10,36 +11,36 @@ import msgspec
 from common.model.base import EngineSpec
 
 DOCTOR_PATH = "/shoal/v1/doctor"  # on the daemon's socket
-CLUSTER_DOCTOR_PATH = "/shoal/v1/nodes-doctor"  # on a manager's
-FORWARDING_BLOCKED = "the block of forwarded packets"  # how the thing begins that another program's firewall is
+CLUSTER_DOCTOR_PATH = "/shoal/v1/nodes-doctor"  # on the manager's socket
+FORWARDING_BLOCKED = "the block of forwarded packets"  # prefix of `thing` for a third-party firewall
 
 
 class Difference(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """`thing` is what differs, `text` the sentence about it; `network` is a name, empty for what belongs to the whole node."""
+    """Describes one difference. `thing` names the object and `text` explains it. `network` is a name, or empty for node-wide state."""
 
     thing: str
     text: str
-    node: str = ""  # its hostname
+    node: str = ""  # hostname
     network: str = ""
     repaired: bool = False
 
 
 class DiagnosisRequest(EngineSpec, frozen=True, kw_only=True):
-    """`networks`: names or ids, none for all. `repair`: put right what differs."""
+    """Requests a check of `networks` (names or IDs; empty for all). With `repair`, differences are fixed."""
 
     networks: list[str] = []
     repair: bool = False
 
 
 class UnreachableNode(msgspec.Struct, frozen=True, kw_only=True):
-    """A node that could not be asked, and why."""
+    """Names a node that could not be queried, with the reason."""
 
     node: str
     reason: str
 
 
 class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
-    """`nodes`: hostnames of those that were looked at."""
+    """Holds the differences found and the hostnames of the checked nodes."""
 
     nodes: list[str] = []
     differences: list[Difference] = []

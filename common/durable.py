@@ -1,4 +1,4 @@
-"""Files that survive a crash: written aside, synced, renamed; or appended to, by whoever can tell a torn end."""
+"""Writes files that survive a crash, either by write, fsync and rename, or by appending if the reader can detect a torn tail."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from common.errors import NoSpace
 
 
 def write_file(path: Path, data: bytes, *, mode: int = 0o600, durable: bool = True) -> None:
-    """Replace `path` by `data` in one step; a reader sees the old or the new content, never a part.
+    """Replace `path` atomically, so that readers see either the old or the new content.
 
-    With `durable` the content and the name are on disk when this returns; without, a power cut may bring the old one back.
+    With `durable`, the data and the directory entry are on disk on return. Otherwise, a power failure may restore the old
+    content.
     """
     temporary = path.with_name(f".{path.name}.new")
     fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
@@ -30,7 +31,7 @@ def write_file(path: Path, data: bytes, *, mode: int = 0o600, durable: bool = Tr
 
 
 def write_in_place(path: Path, data: bytes, mode: int) -> None:
-    """For a file that is mounted somewhere, or that nobody reads yet. Not durable, and a reader may see a part."""
+    """Overwrite a file that is bind-mounted or has no readers yet. The write is neither atomic nor durable."""
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
     try:
         os.fchmod(fd, mode)
@@ -40,7 +41,7 @@ def write_in_place(path: Path, data: bytes, mode: int) -> None:
 
 
 def append_file(path: Path, data: bytes) -> None:
-    """Add `data`, on disk when this returns. A crash or a full disk may leave a part of it."""
+    """Append `data` and sync it. A crash or a full disk may leave a partial write."""
     fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
     try:
         write_all(fd, data)
@@ -50,13 +51,13 @@ def append_file(path: Path, data: bytes) -> None:
 
 
 def ensure_private_dir(path: Path) -> None:
-    """Have the folder, for root alone, also where it was open to others before."""
+    """Create the directory if needed and restrict it to its owner, even if it already existed."""
     path.mkdir(parents=True, exist_ok=True, mode=0o700)
     path.chmod(0o700)
 
 
 def sync_directory(path: Path) -> None:
-    """Make renames and new names in a folder durable."""
+    """Make renames and new entries in a directory durable."""
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(fd)
@@ -72,7 +73,7 @@ def write_all(fd: int, data: bytes) -> None:
 
 @contextmanager
 def translate_disk_full(folder: Path) -> Iterator[None]:
-    """Turn a full disk into NoSpace."""
+    """Convert a full disk or an exceeded quota to NoSpace."""
     try:
         yield
     except OSError as error:

@@ -1,38 +1,38 @@
-"""The error tree: every failure that a user can meet, with its code and its HTTP status.
+"""Defines the hierarchy of user-facing errors, each with a code and an HTTP status.
 
-    ShoalError                500 internal
-    ├── InvalidArgument       400 the request is wrong, whatever the state is
-    │   └── Unsupported       400 known to Docker, not to Shoal: refused, never ignored
+    ShoalError                500 internal error
+    ├── InvalidArgument       400 the request is invalid regardless of state
+    │   └── Unsupported       400 a Docker feature that Shoal rejects instead of ignoring
     ├── Unauthorized          401 credentials are missing or wrong
-    ├── Forbidden             403 the caller may not do this, or the object's kind does not allow it
+    ├── Forbidden             403 not allowed for this caller or this kind of object
     ├── NotFound              404 no such object
     ├── NotAcceptable         406 a swarm call on a node that is not in a swarm
-    ├── Conflict              409 the object's present state forbids it, or a name is taken
+    ├── Conflict              409 not possible in the object's current state, or the name is in use
     │   └── VersionConflict   409 the object changed since it was read (Swarm: "update out of sequence")
-    ├── TooLarge              413 the request's body is over the limit
-    ├── Unavailable           503 a part that is needed is not there now; trying again may help
+    ├── TooLarge              413 the request body exceeds the limit
+    ├── Unavailable           503 a required component is unavailable; a retry may succeed
     └── NoSpace               507 the disk is full
 
-The text of an error is the sentence that a user reads: what is wrong, with what, what to do. Accounts in addresses are masked.
+Messages are shown to users and state what failed, on which object, and what to do next. Credentials in URLs are masked.
 """
 
 from __future__ import annotations
 
 TYPE_CHECKING = False
-if TYPE_CHECKING:  # the command line begins without these modules
+if TYPE_CHECKING:  # avoids these imports at CLI startup
     from collections.abc import Iterator
     from typing import ClassVar
 
 
 class ShoalError(Exception):
-    """Base of all errors that reach a user. `objects` names what it is about: ("container", "web")."""
+    """Serves as the base of all user-facing errors. `objects` identifies the affected objects, such as ("container", "web")."""
 
     code: ClassVar[str] = "internal"
     status: ClassVar[int] = 500
 
     def __init__(self, message: str, *objects: tuple[str, str]) -> None:
         if "://" in message:
-            from common.masking import mask_credentials  # as well
+            from common.masking import mask_credentials  # imported lazily for CLI startup time
 
             message = mask_credentials(message)
         self.message = message
@@ -90,12 +90,12 @@ _BY_STATUS = {kind.status: kind for kind in (
 
 
 def error_from_status(status: int, message: str) -> ShoalError:
-    """The error that another part of Shoal answered with this HTTP status."""
+    """Rebuild the error that another Shoal component returned with this HTTP status."""
     return _BY_STATUS.get(status, ShoalError)(message)
 
 
 def leaf_exceptions(error: BaseException) -> Iterator[BaseException]:
-    """The errors themselves that a group of them, or of groups, is about."""
+    """Yield the individual exceptions in a possibly nested exception group."""
     if isinstance(error, BaseExceptionGroup):
         for inner in error.exceptions:
             yield from leaf_exceptions(inner)

@@ -1,6 +1,6 @@
-"""Regular expressions of users. They are Go's, which Docker takes, and never backtrack: time grows with their length and the text's alone.
+"""Evaluates user-supplied regular expressions with RE2, which has the Go syntax that Docker accepts and never backtracks.
 
-Large ones in many texts still take long, so there is an end to their size and time.
+Large patterns applied to many strings can still be slow, so their size and CPU time are limited.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from typing import Any
 from common.errors import InvalidArgument
 
 _METACHARACTERS = frozenset(r"\.+*?()|[]{}^$")
-_MAX_LENGTH = 4096  # characters of all expressions together, and of a text: more are not looked at
+_MAX_LENGTH = 4096  # characters, for all patterns combined and for the searched part of a string
 _MAX_MEMORY = 1 << 20
 _MAX_CPU_SECONDS = 0.5
 
 
 class RegexSet:
-    """Several, to find texts that fit any of them. What is no expression fits nothing."""
+    """Searches strings for any of several patterns. An invalid pattern matches nothing."""
 
     def __init__(self, given: Iterable[str]) -> None:
         given = set(given)
@@ -29,7 +29,7 @@ class RegexSet:
         self._cpu_seconds_left = _MAX_CPU_SECONDS
 
     def matches(self, text: str) -> bool:
-        """Raises InvalidArgument once they have taken too long."""
+        """Return whether any pattern is found in `text`. Raises InvalidArgument once the CPU time budget is spent."""
         began = time.thread_time()
         found = any(plain in text for plain in self._literals)
         if not found and self._regexes:
@@ -41,25 +41,25 @@ class RegexSet:
 
 
 def check_regex(text: str) -> None:
-    """Raises InvalidArgument with the reason if `text` is none, or too large."""
+    """Raise InvalidArgument if the pattern is invalid or too large."""
     RegexSet([text])
     compile_regex(text)
 
 
 def compile_regex(expression: str) -> Any:
-    """As of re.compile(). Raises InvalidArgument."""
+    """Compile a pattern to an object with the interface of re.Pattern. Raises InvalidArgument."""
     import re2
 
     try:
         found = re2.compile(expression, _options())
     except re2.error as error:
         raise InvalidArgument(error.args[0].decode(errors="replace")) from None
-    re2.purge()  # it would keep the last 128
+    re2.purge()  # re2 would otherwise cache the last 128 patterns
     return found
 
 
 def _compile_set(expressions: Collection[str]) -> Any:
-    import re2  # only here: it takes 3 MB, and most daemons never need it
+    import re2  # imported lazily: it uses 3 MB and most daemons never need it
 
     if sum(map(len, expressions)) > _MAX_LENGTH:
         raise InvalidArgument(f"regular expressions of more than {_MAX_LENGTH} characters: use fewer or shorter ones")
@@ -79,7 +79,7 @@ def _options() -> Any:
 
     options = re2.Options()
     options.max_mem = _MAX_MEMORY
-    options.log_errors = False  # it would write users' text into the daemon's log
+    options.log_errors = False  # keeps user input out of the daemon's log
     return options
 
 

@@ -1,7 +1,6 @@
-"""The `filters` query parameter of list endpoints: a JSON map of name → values.
+"""Parses the `filters` query parameter of list endpoints, a JSON map from name to values.
 
-Docker sends both {"label": ["a", "b"]} and the older {"label": {"a": true}}; null is no filter. A filter that an endpoint does not
-know is refused.
+Docker sends both {"label": ["a", "b"]} and the legacy {"label": {"a": true}}. Null means no filter. Unknown filters are rejected.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ _BOOLEANS = {"1": True, "t": True, "true": True, "0": False, "f": False, "false"
 
 
 class Filters:
-    """Parsed filters: `values("status")` → the values given, empty where the filter was not given."""
+    """Holds parsed filters. `values(name)` is empty for a filter that was not given."""
 
     def __init__(self, values: Mapping[str, Collection[str]] | None = None) -> None:
         self._values = {name: tuple(given) for name, given in (values or {}).items()}
@@ -25,7 +24,7 @@ class Filters:
 
     @classmethod
     def parse(cls, text: str | None, known: Collection[str]) -> Filters:
-        """Parse the query parameter; raise InvalidArgument on bad JSON or a filter that is not in `known`."""
+        """Parse the query parameter. Raises InvalidArgument for invalid JSON or a filter that is not in `known`."""
         if not text:
             return cls()
         try:
@@ -46,7 +45,7 @@ class Filters:
         return self._values.get(name, ())
 
     def flag(self, name: str, default: bool | None = None) -> bool | None:
-        """A boolean filter ("dangling"): its value, or `default` where it was not given."""
+        """Return the value of a boolean filter such as `dangling`, or `default` if it is absent."""
         given = self.values(name)
         if not given:
             return default
@@ -56,17 +55,17 @@ class Filters:
         return meant.pop()
 
     def matches_exact(self, name: str, value: str) -> bool:
-        """True where the filter is absent or one of its values equals `value`."""
+        """Return whether the filter is absent or one of its values equals `value`."""
         given = self.values(name)
         return not given or value in given
 
     def matches_prefix(self, name: str, value: str) -> bool:
-        """True where the filter is absent or `value` starts with one of its values."""
+        """Return whether the filter is absent or one of its values is a prefix of `value`."""
         given = self.values(name)
         return not given or any(value.startswith(text) for text in given)
 
     def matches_regex(self, name: str, *candidates: str) -> bool:
-        """True where the filter is absent or one of its values, as a regular expression, is found in a candidate (names)."""
+        """Return whether the filter is absent or one of its values, as a regular expression, is found in a candidate."""
         given = self.values(name)
         if not given or any(text in given for text in candidates):
             return True
@@ -75,7 +74,7 @@ class Filters:
         return any(map(self._expressions[name].matches, candidates))
 
     def matches_labels(self, labels: Mapping[str, str], name: str = "label") -> bool:
-        """True where `labels` has every "key" or "key=value" of the filter; `label!` asks for the opposite."""
+        """Return whether `labels` has every `key` or `key=value` of the filter, and none of the negated filter `label!`."""
         return all(has_label(labels, text) for text in self.values(name)) and not any(
             has_label(labels, text) for text in self.values(name + "!")
         )

@@ -1,8 +1,8 @@
-"""A build context in a git repository: which address means one, and the `git` commands that fetch it. Pure.
+"""Parses git URLs used as build contexts and builds the `git` commands that fetch them. It does not run the commands.
 
-Addresses are Docker's: REPOSITORY#REFERENCE:FOLDER, where the repository is git://…, ssh://…, git@host:…, github.com/… or
-http(s)://….git; the reference is a branch, tag, commit or any other name of git's. The same can stand in a query, with more:
-REPOSITORY?ref=…&subdir=… (also branch, tag, checksum, submodules, keep-git-dir).
+URLs use Docker's syntax, REPOSITORY#REFERENCE:DIRECTORY. The repository is git://…, ssh://…, git@host:…, github.com/… or
+http(s)://….git, and the reference is a branch, tag, commit or any other git ref. The query form REPOSITORY?ref=…&subdir=… also
+accepts branch, tag, checksum, submodules and keep-git-dir.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from common.errors import InvalidArgument
 
 _PREFIXES = ("git://", "ssh://", "git@", "github.com/")
 _HTTP_SCHEMES = ("http://", "https://")
-_SHA256_LENGTH = 64  # digits
+_SHA256_LENGTH = 64  # hex digits
 _COMMIT = re.compile("[0-9a-f]{7,64}")
 _BOOLEANS = {"": True, "true": True, "1": True, "false": False, "0": False}
 _BOOLEAN_PARAMS = {"submodules": "submodules", "keep-git-dir": "keep_git"}
-_STRING_PARAMS = {  # the field, and what a value of it begins with
+_STRING_PARAMS = {  # query parameter → (field, value prefix)
     "ref": ("reference", ""),
     "branch": ("reference", "refs/heads/"),
     "tag": ("reference", "refs/tags/"),
@@ -44,9 +44,10 @@ GIT_MISSING = "a git repository is fetched by the command `git`: install git on 
 
 
 class GitSource(NamedTuple):
-    """`reference` is empty for the repository's default branch, `folder` for its top.
+    """Identifies a directory in a git repository.
 
-    `checksum`: how the commit's name has to begin. `keep_git`: with git's own folder.
+    `reference` is empty for the default branch, and `folder` for the root. `checksum` is a required prefix of the commit hash.
+    `keep_git` keeps the .git directory.
     """
 
     url: str
@@ -57,19 +58,19 @@ class GitSource(NamedTuple):
     keep_git: bool = False
 
     def with_checksum(self, checksum: str) -> GitSource:
-        """Without a reference the commit itself is fetched. Raises InvalidArgument."""
+        """Return a copy that requires this commit, and fetches it directly if no reference is set. Raises InvalidArgument."""
         if not _COMMIT.fullmatch(checksum):
             raise InvalidArgument(f"{checksum!r} is no commit of {self.url}: give its hexadecimal name")
         return self._replace(checksum=checksum, reference=self.reference or checksum)
 
 
 def is_download_url(address: str) -> bool:
-    """Whether it is an address to download from (an archive, or a Dockerfile)."""
+    """Return whether the URL points to a download (an archive or a Dockerfile) instead of a git repository."""
     return address.startswith(_HTTP_SCHEMES) and parse_git(address) is None
 
 
 def parse_git(address: str) -> GitSource | None:
-    """None where the address means no repository. Raises InvalidArgument for a reference that git would take for an option."""
+    """Parse a git URL, or return None if it is not one. Raises InvalidArgument for a reference that git would read as an option."""
     url, _, fragment = address.partition("#")
     url, _, query = (url, "", "") if url.startswith("git@") else url.partition("?")
     if not (url.startswith(_PREFIXES) or (url.startswith(_HTTP_SCHEMES) and url.endswith(".git"))):
@@ -84,7 +85,7 @@ def parse_git(address: str) -> GitSource | None:
 
 
 def normalize_git_url(address: str) -> str:
-    """An address that can only mean a repository, as git takes it. Raises InvalidArgument, also where there is an account in it."""
+    """Return a URL that must be a repository in the form git accepts. Raises InvalidArgument if it is invalid or has credentials."""
     url = f"https://{address}" if address.startswith("github.com/") else address
     if not url.startswith((*_PREFIXES, *_HTTP_SCHEMES)) or not url.isprintable() or " " in url:
         raise InvalidArgument(
@@ -116,13 +117,16 @@ def _with_query(source: GitSource, query: str, address: str) -> GitSource:
 
 
 def ls_remote_command(source: GitSource, folder: Path) -> list[str]:
-    """Says which commits the repository has at the source's reference and at its HEAD. `folder`: an empty one, whose settings count."""
+    """Build the command that lists the commits at the reference and at HEAD. `folder` is an empty directory whose git config applies."""
     return ["git", "-C", str(folder), "ls-remote", source.url, source.reference or "HEAD", "HEAD"]
 
 
 def fetch_commands(source: GitSource, into: Path, listed: str, *, whole: bool) -> list[list[str]]:
-    """To be run one after the other. `listed`: what the repository said of its commits; SHA-256 names are longer than SHA-1's, and a
-    repository knows one kind. `whole`: with all history, for servers that give no single commit."""
+    """Build the commands that fetch the source, to be run in order.
+
+    `listed` is the output of ls-remote, whose hash length shows whether the repository uses SHA-1 or SHA-256. `whole` fetches the
+    full history, for servers that do not support shallow fetches.
+    """
     git = ["git", "-C", str(into), "-c", "advice.detachedHead=false"]
     reference = source.reference or "HEAD"
     kind = ["--object-format=sha256"] if len(listed.partition("\t")[0]) == _SHA256_LENGTH else []
@@ -141,31 +145,33 @@ def fetch_commands(source: GitSource, into: Path, listed: str, *, whole: bool) -
 
 
 def check_commit(source: GitSource, into: Path) -> None:
-    """Raises InvalidArgument where another commit was checked out than the address wants."""
+    """Raise InvalidArgument if the checked-out commit does not match the source's checksum."""
     found = (into / ".git" / "HEAD").read_text().strip()
     if not found.startswith(source.checksum):
         raise InvalidArgument(f"{source.url} has the commit {found} at {source.reference!r}, not {source.checksum}")
 
 
 def user_git_environment(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
-    """For who fetches by the own keys and settings. Nobody is asked for a password."""
+    """Return an environment that uses the user's own keys and git config but never prompts for a password."""
     return {**environment, "GIT_TERMINAL_PROMPT": "0"}
 
 
 def isolated_git_environment(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
-    """For a daemon, which fetches what others name, submodules too: without any keys, accounts or settings of the machine's."""
+    """Return an environment without the machine's keys, credentials or git config, for a daemon that fetches untrusted URLs and
+    submodules.
+    """
     kept = {name: value for name, value in environment.items() if name.upper() in _INHERITED_VARIABLES}
     nothing = {"HOME": "/nonexistent", "GIT_CONFIG_GLOBAL": "/dev/null", "GIT_CONFIG_NOSYSTEM": "1"}
     return {**kept, **nothing, "GIT_TERMINAL_PROMPT": "0", "GIT_ALLOW_PROTOCOL": "git:http:https"}
 
 
 def uses_ssh(source: GitSource) -> bool:
-    """Whether the repository is at an address of SSH."""
+    """Return whether the repository is accessed over SSH."""
     return source.url.startswith(("ssh://", "git@"))
 
 
 def context_directory(source: GitSource, into: Path) -> Path:
-    """The context's folder in what was fetched. Raises InvalidArgument where it is none, or leads out of the repository."""
+    """Return the context directory in the checkout. Raises InvalidArgument if it is missing or outside the repository."""
     top = into.resolve()
     found = (top / source.folder).resolve()
     if not (found.is_dir() and found.is_relative_to(top)):

@@ -1,4 +1,7 @@
-"""The limits on what a user gives with an object. What his image and Shoal add does not count: he could not ask for less of that."""
+"""Enforces size limits on user-supplied labels and variables.
+
+Those added by the image or by Shoal do not count, since users cannot reduce them.
+"""
 
 from __future__ import annotations
 

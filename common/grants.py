@@ -1,8 +1,8 @@
-"""Grants: a manager's word to one node that another one may fetch a blob from it, or reach its tasks' containers.
+"""Issues and verifies grants: short-lived tokens with which a manager lets one node fetch a blob from another or access its containers.
 
-The holder knows a grant by a key that managers make for each node from the cluster's key and its salt, and tell that node alone.
-The salt is another one after each removal and demotion: who was a manager still knows the cluster's key. A grant
-names who asks, the blob, whether the asker may have what is private, and when it was given: it is good for a short time.
+The serving node verifies a grant with a per-node key, which managers derive from the cluster key and a salt and send only to that
+node. The salt changes after every removal and demotion, because a former manager still knows the cluster key. A grant covers the
+requesting node, the blob, whether private content is allowed, and the time of issue.
 """
 
 from __future__ import annotations
@@ -10,18 +10,18 @@ from __future__ import annotations
 import hashlib
 import hmac
 
-GRANT_LIFETIME = 600.0  # seconds that a grant is good for, and that nodes' clocks may differ
+GRANT_LIFETIME = 600.0  # seconds; also the tolerated clock skew between nodes
 _BLOB_CONTEXT = b"shoal: blobs between nodes: "
 _CONTAINER_CONTEXT = b"shoal: containers of tasks"
 
 
 def derive_grant_key(cluster_key: bytes, node_id: str, salt: bytes = b"") -> bytes:
-    """The key by which the node knows grants to fetch from it."""
+    """Derive the key with which a node verifies grants."""
     return hmac.digest(cluster_key + salt, _BLOB_CONTEXT + node_id.encode(), "sha256")
 
 
 def issue_container_grant(key: bytes, asker: str, *, now: float) -> str:
-    """What a manager's node shows to reach the containers of the node whose key it is. No grant for a blob can pass for it."""
+    """Issue a grant for the containers of the node that owns `key`. A blob grant is never valid for this purpose."""
     return issue_grant(_container_key(key), asker, b"", proved=True, now=now)
 
 
@@ -34,13 +34,13 @@ def _container_key(key: bytes) -> bytes:
 
 
 def issue_grant(key: bytes, asker: str, digest: bytes, *, proved: bool, now: float) -> str:
-    """What `asker` shows to the holder whose key it is. `now` in Unix seconds."""
+    """Issue a grant for `asker` to present to the node that owns `key`. `proved` allows private content. `now` is in Unix seconds."""
     stated = f"{int(now)}.{int(proved)}"
     return f"{stated}.{_signature(key, stated, asker, digest)}"
 
 
 def verify_grant(key: bytes, text: str, asker: str, digest: bytes, *, now: float) -> bool | None:
-    """None where the grant is not good for this; else whether it is good for private content too."""
+    """Return None if the grant is invalid, otherwise whether it also allows private content."""
     stated, _, seal = text.rpartition(".")
     if not key or not hmac.compare_digest(seal.encode(), _signature(key, stated, asker, digest).encode()):
         return None

@@ -1,4 +1,4 @@
-"""Which role the members of a provider's groups have, as the setting --oidc-groups says it: GROUP=ROLE, or GROUP=deploy:STACK:STACK."""
+"""Maps OIDC groups to roles according to --oidc-groups: GROUP=ROLE or GROUP=deploy:STACK:STACK."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class GroupMapping(NamedTuple):
 
 
 def parse_group_mapping(text: str) -> GroupMapping:
-    """Raises InvalidArgument."""
+    """Parse one value of --oidc-groups. Raises InvalidArgument."""
     group, _, rights = text.rpartition("=")
     role, *stacks = rights.split(":")
     if not group or role not in ROLES or (role == DEPLOY) != bool(stacks):
@@ -31,7 +31,7 @@ def parse_group_mapping(text: str) -> GroupMapping:
 
 
 def role_for_groups(grants: Iterable[GroupMapping], groups: Collection[str]) -> tuple[str, list[str]] | None:
-    """Role and stacks of who is in these groups: the first role that one of them gives, in the order of ROLES. None without any."""
+    """Return the role and stacks for a member of `groups`, or None. If several roles apply, the first in ROLES wins."""
     found = [grant for grant in grants if grant.group in groups or grant.group == ANY_GROUP]
     if not found:
         return None

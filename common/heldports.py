@@ -1,4 +1,4 @@
-"""Which ports of a node its containers and its registry have: told by its daemon to its manager with each request that may publish some."""
+"""Reports the host ports used by a node's containers and registry to its manager, in a header on requests that may publish ports."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ from collections.abc import Mapping
 
 USED_PORTS_HEADER = "X-Shoal-Held-Ports"
 REGISTRY_OWNER = "Shoal's own registry"
-_MAX_HEADER_LENGTH = 6000  # characters of a header, with some room: what is more is noticed when the service runs
+_MAX_HEADER_LENGTH = 6000  # characters; conflicts on truncated ports are detected when the service runs
 _CONTAINER_PREFIX = "container "
 
 
 def used_ports_header(containers: Mapping[str, str], registry: list[int]) -> dict[str, str]:
-    """`containers`: names by port, "8080/tcp"."""
+    """Build the header. `containers` maps ports such as `8080/tcp` to container names."""
     words = [f"{port}/tcp=" for port in registry] + [f"{port}={name}" for port, name in containers.items()]
     text = ",".join(words)
     return (
@@ -22,7 +22,7 @@ def used_ports_header(containers: Mapping[str, str], registry: list[int]) -> dic
 
 
 def parse_used_ports(headers: Mapping[str, str]) -> dict[str, str]:
-    """Who has it, by port."""
+    """Return a description of each port's owner, by port."""
     pairs = (word.partition("=") for word in headers.get(USED_PORTS_HEADER, "").split(",") if word)
     return {port: f"{_CONTAINER_PREFIX}{name}" if name else REGISTRY_OWNER for port, _, name in pairs}
 

@@ -1,7 +1,7 @@
-"""Files with holes: where their data lies, and how a tar tells that (GNU tar's pax format 1.0).
+"""Finds the data segments of sparse files and encodes them for tar (GNU pax format 1.0).
 
-Reading a hole costs as much as reading data, and fills the page cache with zeroes: so the file system is asked instead. Standard
-library only: the command line and child processes import this.
+Reading a hole costs as much as reading data and fills the page cache with zeros, so holes are located with lseek. The CLI and
+child processes import this module, so it uses only the standard library.
 """
 
 from __future__ import annotations
@@ -12,18 +12,16 @@ from collections.abc import Iterator
 
 Segments = list[tuple[int, int]]  # (offset, length) of data, in order
 
-MIN_SPARSE_SIZE = 1 << 16  # bytes: a smaller file is not asked, so that a tree of small files costs no further call
-PLACEHOLDER_NAME = (
-    "GNUSparseFile.0/file"  # a member's name for readers that know no holes: its content is not the file's
-)
+MIN_SPARSE_SIZE = 1 << 16  # bytes; smaller files are not probed, which saves a system call each
+PLACEHOLDER_NAME = "GNUSparseFile.0/file"  # member name seen by readers without sparse support
 _PAGE_SIZE = 4096
-_MAX_SEGMENTS = 1 << 14  # segments: Go's reader takes a map of 1 MiB at most
+_MAX_SEGMENTS = 1 << 14  # Go's tar reader accepts a map of at most 1 MiB
 
 
 def find_data_segments(file: int, size: int, start: int = 0) -> Segments | None:
-    """The data in `size` bytes of an open file from `start` on, counted from there; None where there is no hole to speak of.
+    """Return the data segments in `size` bytes of a file, relative to `start`, or None if there are no significant holes.
 
-    Of very many holes the largest count. Moves the file's position.
+    If there are too many holes, only the largest are kept. This moves the file position.
     """
     holes = list(_find_holes(file, start, size)) if size >= MIN_SPARSE_SIZE else []
     if not holes:
@@ -35,25 +33,23 @@ def find_data_segments(file: int, size: int, start: int = 0) -> Segments | None:
 
 
 def sparse_pax_records(name: str, size: int) -> dict[str, str]:
-    """The pax records of a member that is called STAND_IN, and whose data is its `listing` and then its segments."""
+    """Return the pax records for a member named PLACEHOLDER_NAME whose data is the sparse map followed by the segments."""
     return {"GNU.sparse.major": "1", "GNU.sparse.minor": "0", "GNU.sparse.name": name, "GNU.sparse.realsize": str(size)}
 
 
 def encode_sparse_map(found: Segments, size: int) -> bytes:
-    """The map, in whole blocks. GNU tar makes a file as long as its last segment says, so an empty one marks the end."""
+    """Encode the sparse map, padded to whole blocks. GNU tar takes the file size from the last segment, so an empty one marks the end."""
     text = f"{len(found) + 1}\n" + "".join(f"{offset}\n{length}\n" for offset, length in (*found, (size, 0)))
     return text.encode() + bytes(-len(text) % 512)
 
 
 def _find_holes(file: int, start: int, size: int) -> Iterator[tuple[int, int]]:
-    """(begin, end), in whole pages but for the last end: GNU tar reads each segment in whole blocks."""
+    """Yield the (start, end) of each hole, page-aligned except at the end of the file, because GNU tar reads segments in whole blocks."""
     position = 0
     while position < size:
         try:
             begin = os.lseek(file, start + position, os.SEEK_HOLE) - start
-        except (
-            OSError
-        ):  # a file system that cannot tell, or a file that has become shorter: reading shows what is there
+        except OSError:  # SEEK_HOLE is unsupported or the file shrank; fall back to reading
             return
         if not position <= begin < size:
             return

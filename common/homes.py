@@ -1,5 +1,7 @@
-"""Which of a service's mounts are of volumes that can have a home, as far as its spec tells. Whether they have one is the managers' word
-(manager/state/homes.py): for all services of `shoal up`, they do."""
+"""Determines from a service's spec which mounts are eligible for a volume placement, that is, a primary node.
+
+Managers decide whether they actually get one (manager/state/homes.py). Services deployed by `shoal up` always do.
+"""
 
 from __future__ import annotations
 
@@ -17,19 +19,18 @@ def is_placeable(mount: Mount) -> bool:
 
 
 def is_shared_storage(mount: Mount) -> bool:
-    """What a driver's options lead to is the same on all nodes, as a rule."""
+    """Return whether the volume uses a driver or driver options, which usually means storage that all nodes share."""
     driver = mount.volume_options.driver_config if mount.volume_options else None
     return driver is not None and (driver.name not in ("", "local") or bool(driver.options))
 
 
 def has_volume_affinity(mode: ServiceMode, mount: Mount) -> bool:
-    """Whether tasks can go where the volume is. Global services have data on each node."""
+    """Return whether tasks can be scheduled to the volume's node. Global services have separate data on every node."""
     return is_placeable(mount) and not (mode.global_ or mode.global_job)
 
 
 def single_writer_mounts(mode: ServiceMode, mounts: Iterable[Mount]) -> Iterator[Mount]:
-    """Those that a new task and the one before it would both write to: start-first cannot be where one of them has a home."""
-    lasting = (
-        mount for mount in mounts if "{{" not in SLOT_TEMPLATE.sub("", mount.source)
-    )  # others are new for each task
+    """Yield the mounts that a task and its replacement would both write to. If one has a placement, start-first is not allowed."""
+    # others differ for each task
+    lasting = (mount for mount in mounts if "{{" not in SLOT_TEMPLATE.sub("", mount.source))
     return (mount for mount in lasting if not mount.read_only and has_volume_affinity(mode, mount))

@@ -1,6 +1,6 @@
-"""What both HTTP servers (the Engine API's and the manager's) share: reading requests, answering, errors, streams.
+"""Provides request parsing, responses, error handling and streaming for the Engine API server and the manager's server.
 
-An endpoint raises common.errors and answers through here; nothing but Docker's {"message": …} ever reaches a client as an error.
+Handlers raise the errors in common/errors.py. Clients only ever receive errors in Docker's {"message": …} format.
 """
 
 from __future__ import annotations
@@ -26,21 +26,19 @@ from common.parse import parse_json
 
 T = TypeVar("T")
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
-BACKLOG = 4096  # connections that may wait for a server: all nodes of a large cluster may come at once
-MAX_LARGE_BODY = 2 << 30  # bytes of a cluster's whole state
+BACKLOG = 4096  # all nodes of a large cluster may connect simultaneously
+MAX_LARGE_BODY = 2 << 30  # bytes; must fit the whole cluster state
 _HEADER_LIMITS: Mapping[str, Any] = dict.fromkeys(("max_line_size", "max_field_size"), 1 << 20)
 """A server's limits in bytes: an address may hold filters, labels and a build's arguments, a header many registries' accounts."""
-_ACCEPT_ITERATIONS = 4  # turns of the event loop until an accepted connection has its handler
-_DISCONNECT_POLL_INTERVAL = 1.0  # seconds between looks whether a silent stream's client is still there
-_MAX_NAMES, _MAX_NAME_LENGTH = 20, 200  # unknown fields that are told of, and characters of each
-_MAX_LOGGED_ERROR = 1000  # characters of a refusal in the log: it may quote what the client sent
+_ACCEPT_ITERATIONS = 4  # event loop iterations until an accepted connection has a handler
+_DISCONNECT_POLL_INTERVAL = 1.0  # seconds
+_MAX_NAMES, _MAX_NAME_LENGTH = 20, 200  # unknown fields reported, and characters of each
+_MAX_LOGGED_ERROR = 1000  # characters; an error may quote client input
 _UNKNOWN_FIELDS: web.RequestKey[list[str]] = web.RequestKey("ignored", list)
 _STARTED_RESPONSE: web.RequestKey[web.StreamResponse] = web.RequestKey("begun", web.StreamResponse)
 
-ERROR_COUNTS: web.AppKey[Counter[int]] = web.AppKey(
-    "refused", Counter
-)  # requests that were answered by an error, by status
-_STATUS_CLIENT_CLOSED = 499  # the status of an answer that nobody is there to read
+ERROR_COUNTS: web.AppKey[Counter[int]] = web.AppKey("refused", Counter)  # error responses by status
+_STATUS_CLIENT_CLOSED = 499  # the client disconnected before the response
 _STREAMS: web.AppKey[set[asyncio.Timeout]] = web.AppKey("streams", set)
 
 log = structlog.get_logger()
@@ -48,14 +46,14 @@ _encode = msgspec.json.Encoder(order="sorted").encode
 
 
 def listen_tcp(host: str, port: int) -> socket.socket:
-    """A socket that takes connections there; at `::` those over IPv4 too. Raises OSError."""
+    """Open a listening TCP socket. `::` also accepts IPv4. Raises OSError."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     both = host == "::" and socket.has_dualstack_ipv6()
     return socket.create_server((host, port), family=family, backlog=BACKLOG, dualstack_ipv6=both)
 
 
 async def listen_unix(runner: web.BaseRunner, path: Path) -> None:
-    """Serve what `runner` does on the UNIX socket `path`, for this user alone. Raises OSError."""
+    """Serve `runner` on a UNIX socket that only the current user can access. Raises OSError."""
     mask = os.umask(0o177)
     try:
         await web.UnixSite(runner, str(path), backlog=BACKLOG).start()
@@ -64,14 +62,15 @@ async def listen_unix(runner: web.BaseRunner, path: Path) -> None:
 
 
 def create_runner(app: web.Application, kind: type[web.AppRunner] = web.AppRunner, **options: Any) -> web.AppRunner:
-    """What serves an application. `options`: those of aiohttp's server that differ."""
+    """Create the runner for an application. `options` override the default aiohttp server options."""
     return kind(app, **{"access_log": None, "shutdown_timeout": 1.0, **_HEADER_LIMITS, **options})
 
 
 async def shutdown_server(runner: web.BaseRunner) -> None:
-    """Close a server, but lose nobody who has just connected.
+    """Shut down a server without leaking connections that were just accepted.
 
-    Python 3.11's asyncio forgets a connection that it accepts while its server closes: the client would wait until some garbage collection.
+    In Python 3.11, asyncio loses track of a connection accepted during shutdown, and the client hangs until it is garbage
+    collected.
     """
     loop = asyncio.get_running_loop()
     for server in (site._server for site in runner.sites):
@@ -83,7 +82,7 @@ async def shutdown_server(runner: web.BaseRunner) -> None:
 
 
 def json_response(value: Any, status: int = 200) -> web.Response:
-    """A JSON answer; Structs are written in Docker's spelling."""
+    """Build a JSON response. Structs are encoded with Docker's field names."""
     return web.Response(body=_encode(value), status=status, content_type="application/json")
 
 
@@ -92,7 +91,10 @@ def empty_response(status: int = 204) -> web.Response:
 
 
 async def read_json(request: web.Request, kind: type[T]) -> T:
-    """The request's JSON body as `kind`; `ignored` tells what is not in it. Raises InvalidArgument (an empty body is {}), TooLarge."""
+    """Parse the JSON body as `kind`, treating an empty body as {}. Raises InvalidArgument or TooLarge.
+
+    Unknown fields are recorded for `unknown_field_warnings`.
+    """
     if (request.content_length or 0) > MAX_JSON_BODY:
         raise TooLarge(f"the request's body is larger than {MAX_JSON_BODY} bytes")
     data = await request.read()
@@ -106,28 +108,28 @@ async def read_json(request: web.Request, kind: type[T]) -> T:
 
 
 def record_unknown_fields(request: web.Request, names: Sequence[str]) -> None:
-    """Say in the log which parts of a request nothing is known of."""
+    """Record and log the request's unknown fields."""
     request[_UNKNOWN_FIELDS] = _truncate_names(names)
     log.warning("unknown fields ignored", method=request.method, path=request.path, fields=request[_UNKNOWN_FIELDS])
 
 
 def unknown_field_warnings(request: web.Request) -> list[str]:
-    """A sentence for each field of the request's body that nothing is known of, for the answer's warnings."""
+    """Return a warning for each unknown field in the request body, to include in the response."""
     return [f"unknown field {name!r} in the request's body: it is ignored" for name in request.get(_UNKNOWN_FIELDS, ())]
 
 
 def _truncate_names(names: Sequence[str]) -> list[str]:
-    """A client may send any number of names of any length."""
+    """Limit the number and length of client-supplied names."""
     return [name if len(name) <= _MAX_NAME_LENGTH else name[:_MAX_NAME_LENGTH] + "…" for name in names[:_MAX_NAMES]]
 
 
 async def read_large_body(request: web.Request, limit: int = MAX_LARGE_BODY) -> bytes:
-    """The request's body, which may be larger than JSON's. Raises TooLarge."""
+    """Read a body that may exceed the JSON limit. Raises TooLarge."""
     return await read_bounded(request.content, limit, "the request's body")
 
 
 async def read_bounded(stream: StreamReader, limit: int, what: str) -> bytes:
-    """All of a stream. Raises TooLarge, which says `what` it is, as soon as there are more bytes than `limit`."""
+    """Read a whole stream. Raises TooLarge, naming `what`, as soon as it exceeds `limit` bytes."""
     data = bytearray()
     async for piece in stream.iter_any():
         data += piece
@@ -145,13 +147,13 @@ async def read_prefix(stream: StreamReader, size: int) -> bytes:
 
 
 def query_bool(request: web.Request, name: str, default: bool = False) -> bool:
-    """A boolean query parameter as Docker reads it: absent → default; "", 0, no, false, none → False; else True."""
+    """Parse a boolean query parameter as Docker does: "", 0, no, false and none are False, and any other value is True."""
     text = request.query.get(name)
     return default if text is None else text.strip().lower() not in ("", "0", "no", "false", "none")
 
 
 def query_int(request: web.Request, name: str, default: int | None = None) -> int | None:
-    """A whole number among the query parameters. Raises InvalidArgument."""
+    """Parse an integer query parameter. Raises InvalidArgument."""
     text = request.query.get(name, "")
     if not text:
         return default
@@ -165,7 +167,7 @@ def query_int(request: web.Request, name: str, default: int | None = None) -> in
 
 
 def required_query_int(request: web.Request, name: str) -> int:
-    """The same for a parameter that must be given."""
+    """Parse a required integer query parameter. Raises InvalidArgument."""
     value = query_int(request, name)
     if value is None:
         raise InvalidArgument(f"parameter {name!r} is missing: a whole number is needed")
@@ -181,9 +183,10 @@ async def stream_response(
     headers: Mapping[str, str] | None = None,
     whole: bool = False,
 ) -> web.StreamResponse:
-    """A chunked answer, flushed chunk by chunk; ends quietly, and closes `chunks`, when the client goes away.
+    """Send a chunked response, flushing each chunk. If the client disconnects, close `chunks` and return normally.
 
-    When the server stops, the answer is ended, unless it is `whole`: then it is cut, so that no client takes a part for all.
+    On server shutdown the response ends cleanly. With `whole` it is aborted instead, so that clients cannot mistake it for
+    complete.
     """
     response = create_stream_response(request, status=status, headers={"Content-Type": content_type, **(headers or {})})
     await response.prepare(request)
@@ -202,8 +205,10 @@ async def stream_response(
 
 
 def create_stream_response(request: web.Request, **options: Any) -> web.StreamResponse:
-    """An answer that is written piece by piece, with the `options` of a StreamResponse; to a browser that asks by a web socket, as its
-    messages: browsers open six connections for all else, and hundreds of those."""
+    """Create a StreamResponse with `options`, or a WebSocket that sends each write as a message if the client requests one.
+
+    Browsers allow only six HTTP connections per host, but hundreds of WebSockets.
+    """
     if request.method == "GET" and request.headers.get("Upgrade", "").lower() == "websocket":
         return _WebSocketStream(compress=request.secure)
     return web.StreamResponse(**options)
@@ -215,14 +220,14 @@ class _WebSocketStream(web.WebSocketResponse):
 
 
 class _ServerStopping(Unavailable):
-    """The server stops: an answer where none has begun, else its end."""
+    """Signals server shutdown. It becomes an error response, or ends the stream if the response has started."""
 
 
 @asynccontextmanager
 async def while_connected(request: web.Request) -> AsyncIterator[None]:
-    """Leave the block by ConnectionResetError when the client goes away, also where nothing is written for long.
+    """Interrupt the block with ConnectionResetError when the client disconnects, even if nothing is being written.
 
-    When the server stops, the block is left by an exception that `stream` knows.
+    On server shutdown, the block is interrupted with an exception that `stream_response` handles.
     """
     loop = asyncio.get_running_loop()
     limit = asyncio.timeout(None)
@@ -254,7 +259,7 @@ async def while_connected(request: web.Request) -> AsyncIterator[None]:
 
 @web.middleware
 async def error_middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Turn what a handler raises into an answer."""
+    """Convert exceptions from handlers to error responses."""
     try:
         return await handler(request)
     except ShoalError as error:
@@ -267,7 +272,7 @@ async def error_middleware(request: web.Request, handler: Handler) -> web.Stream
     except Exception as error:
         if isinstance(error, ConnectionError) and _is_disconnected(request):
             begun: web.StreamResponse | None = request.get(_STARTED_RESPONSE)
-            if begun is None or isinstance(begun, web.WebSocketResponse):  # of which the handshake may be what failed
+            if begun is None or isinstance(begun, web.WebSocketResponse):  # the handshake may have failed
                 return web.Response(status=_STATUS_CLIENT_CLOSED)
             return begun
         if isinstance(error, OSError) and error.errno == errno.ENOSPC:
@@ -279,7 +284,7 @@ async def error_middleware(request: web.Request, handler: Handler) -> web.Stream
 
 
 def create_application() -> web.Application:
-    """An application without routes, whose errors and streams are those of this module."""
+    """Create an application without routes that has this module's error handling and stream shutdown."""
     app = web.Application(middlewares=[error_middleware], client_max_size=MAX_JSON_BODY)
     app[_STREAMS] = set()
     app[ERROR_COUNTS] = Counter()
@@ -290,12 +295,11 @@ def create_application() -> web.Application:
 
 
 def has_response_started(request: web.Request) -> bool:
-    """Whether an answer's head is out: what fails from then on can only cut it short, which `errors` does."""
+    """Return whether the response headers have been sent. After that, `error_middleware` can only abort the connection."""
     return _STARTED_RESPONSE in request
 
 
 async def _record_response_start(request: web.Request, response: web.StreamResponse) -> None:
-    """What fails after the head went out can only be cut short."""
     request[_STARTED_RESPONSE] = response
 
 
@@ -310,7 +314,7 @@ async def _interrupt_streams(app: web.Application) -> None:
 
 
 def _interrupt_stream(stream: asyncio.Timeout) -> None:
-    """Once only: its client may go in the moment in which the daemon stops."""
+    """Interrupt a stream at most once, since its client may disconnect just as the daemon stops."""
     if not stream.expired():
         stream.reschedule(asyncio.get_running_loop().time())
 
@@ -333,7 +337,7 @@ def _error_response(request: web.Request, message: str, status: int) -> web.Stre
         return json_response({"message": message}, status)
     log.warning("answer cut short", path=request.path, error=message)
     if request.transport is not None:
-        request.transport.abort()  # its head is out: a client must not take what it got for the whole answer
+        request.transport.abort()  # headers are sent; the client must not treat the partial response as complete
     return begun
 
 

@@ -1,4 +1,4 @@
-"""The kernel's inotify on Linux: being told of changes in folders without asking again and again. Importing this fails nowhere."""
+"""Wraps Linux inotify. The module can be imported on any platform."""
 
 from __future__ import annotations
 
@@ -9,21 +9,21 @@ from collections.abc import Iterator
 
 MODIFY, ATTRIBUTES, CLOSE_WRITE, MOVED_FROM, MOVED_TO, CREATE, DELETE = 0x2, 0x4, 0x8, 0x40, 0x80, 0x100, 0x200
 ONLY_DIR, MASK_ADD = 0x1000000, 0x20000000
-IGNORED = 0x8000  # the event after which a watch is gone
-OVERFLOW_WATCH = -1  # the watch of the event which says that others were lost
+IGNORED = 0x8000  # sent when a watch is removed
+OVERFLOW_WATCH = -1  # watch descriptor of the queue overflow event
 _EVENT = struct.Struct("iIII")
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def open_instance() -> int:
-    """A descriptor, from which events are read. Raises OSError."""
+    """Return a non-blocking inotify file descriptor. Raises OSError."""
     if not hasattr(_libc, "inotify_init1"):
         raise OSError("this system has no inotify")
     return _check_errno(_libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
 
 
 def add_watch(descriptor: int, path: str | os.PathLike[str], mask: int) -> int:
-    """The watch's number, the same for each watch of one folder. Raises OSError."""
+    """Return the watch descriptor, which is the same for repeated watches of one directory. Raises OSError."""
     return _check_errno(_libc.inotify_add_watch(descriptor, os.fsencode(path), mask))
 
 
@@ -32,7 +32,7 @@ def remove_watch(descriptor: int, number: int) -> None:
 
 
 def read_events(descriptor: int) -> Iterator[tuple[int, int]]:
-    """(number of the watch, what happened) of the events that wait. Raises BlockingIOError where none does."""
+    """Yield the watch descriptor and mask of each pending event. Raises BlockingIOError if there are none."""
     data = os.read(descriptor, 64 * 1024)
     position = 0
     while position < len(data):

@@ -1,7 +1,7 @@
-"""Limits of the kernel that hold for the whole machine, and are too small for many containers where nobody has raised them.
+"""Lists machine-wide kernel limits whose defaults are too low for many containers.
 
-`shoald setup` does so (shoal/install). The daemon itself changes nothing that is not its own: it names the setting where a limit is
-reached, and the doctor does so before (worker/checkup).
+`shoald setup` raises them (shoal/install). The daemon never changes them. It names the sysctl when a limit is reached, and the
+doctor warns in advance (worker/checkup).
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ SYSCTL_DIR = Path("/proc/sys")
 
 
 class KernelLimit(NamedTuple):
-    """`name` as sysctl(8) has it; `least`: what Shoal wants of the machine."""
+    """Holds a sysctl name and the minimum value (`least`) that Shoal recommends."""
 
     name: str
     least: int
@@ -27,7 +27,7 @@ class KernelLimit(NamedTuple):
         return int(self.path.read_text())
 
     def is_low(self) -> bool:
-        """Not where this kernel, or a container around the daemon, does not have it."""
+        """Return whether the value is below the minimum. Return False if the kernel or an enclosing container does not expose it."""
         return self.path.exists() and self.current_value < self.least
 
     def remedy(self) -> str:
@@ -36,14 +36,14 @@ class KernelLimit(NamedTuple):
         return f"`sysctl {self.name}={2 * self.current_value}`; to keep it, {self.name}={2 * self.current_value} in a file in /etc/sysctl.d"
 
 
-# Each program that watches files takes an instance: all of root's together, those in containers included, may have 128.
+# Each process that watches files uses an instance. By default, root gets 128 in total, including those in containers.
 INOTIFY_INSTANCES = KernelLimit("fs.inotify.max_user_instances", 8192)
-# One table for all network namespaces together: 32 containers that all talk to one another fill the usual 1,024 entries.
+# All network namespaces share one table, so 32 containers that all communicate fill the default 1,024 entries.
 NEIGHBOR_LIMITS = {
     "IPv4": KernelLimit("net.ipv4.neigh.default.gc_thresh3", 65536),
     "IPv6": KernelLimit("net.ipv6.neigh.default.gc_thresh3", 65536),
 }
-# From here on the kernel drops what was not used for five seconds.
+# Above this threshold, the kernel evicts entries that have been unused for five seconds.
 _NEIGHBOR_SOFT_LIMITS = (
     KernelLimit("net.ipv4.neigh.default.gc_thresh2", 32768),
     KernelLimit("net.ipv6.neigh.default.gc_thresh2", 32768),

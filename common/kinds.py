@@ -1,13 +1,13 @@
-"""What each role may see and change, for each kind of object: the model that docs/reference/roles.md shows, and that tests walk.
+"""Defines each role's access to each kind of object. docs/reference/roles.md shows this table, and tests verify it.
 
-Admins may change everything. The columns are the role deploy for what its stacks have, the same for what others have, and the roles view
-and metrics; then come the beginnings of the paths that lead there (/v2 is the cluster's registry). In the columns:
+Admins can change everything. The columns are the deploy role for its own stacks, the deploy role for other stacks, the view role
+and the metrics role. They are followed by the path prefixes for that kind (/v2 is the cluster's registry). The access levels are:
 
-    change  see, create, change and remove
-    use     see in services, and name there
-    see     without values that may be secret
-    shared  see and use where an admin opened it to all stacks, else nothing
-    -       nothing: it answers as if it were not there
+    change  read, create, update and remove
+    use     read as part of services, and reference in them
+    see     read, with potentially secret values redacted
+    shared  read and use if an admin has shared it with all stacks, otherwise no access
+    -       no access; the API responds as if the object did not exist
 """
 
 from __future__ import annotations
@@ -67,6 +67,6 @@ KIND_PERMISSIONS = tuple(_parse_row(line) for line in _TABLE.splitlines() if lin
 
 
 def permissions_for_path(path: str) -> KindPermissions | None:
-    """What a path of common/rights.py leads to; None where nobody has decided."""
+    """Return the permissions for a path in common/rights.py, or None if the table does not cover it."""
     found = [(len(way), kind) for kind in KIND_PERMISSIONS for way in kind.paths if f"{path}/".startswith(f"{way}/")]
     return max(found, default=(0, None), key=lambda one: one[0])[1]

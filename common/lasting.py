@@ -1,4 +1,4 @@
-"""Background work that outlives the machine's faults."""
+"""Restarts background tasks after failures."""
 
 from __future__ import annotations
 
@@ -11,13 +11,15 @@ from common.backoff import Backoff
 from common.errors import ShoalError, leaf_exceptions
 
 log = structlog.get_logger()
-_RETRY_DELAYS = (1.0, 60.0)  # seconds until it begins anew: at first, at most
-_BACKOFF_RESET_AFTER = 60.0  # seconds after which a failure is a new one
+_RETRY_DELAYS = (1.0, 60.0)  # initial and maximum, in seconds
+_BACKOFF_RESET_AFTER = 60.0  # seconds of running after which the backoff resets
 
 
 async def supervise(name: str, work: Callable[[], Awaitable[None]]) -> None:
-    """Do `work`, which goes on for ever. Where it fails (a full disk, a helper that was killed) it begins anew, later each time: no
-    such fault may end the daemon."""
+    """Run `work` until it returns, restarting it with exponential backoff after a ShoalError or OSError.
+
+    Failures such as a full disk or a killed helper process must not stop the daemon.
+    """
     clock, backoff = asyncio.get_running_loop().time, Backoff(*_RETRY_DELAYS)
     while True:
         began, why = clock(), ""

@@ -1,6 +1,6 @@
-"""International names as people read them: "bücher.example" for "xn--bcher-kva.example".
+"""Decodes internationalized domain names for display, such as xn--bcher-kva.example to bücher.example.
 
-A label stays as DNS has it where its letters may be taken for others: of several scripts at once, or all of them like Latin ones.
+To prevent homograph attacks, a label stays in Punycode if it mixes scripts or consists entirely of Latin lookalikes.
 """
 
 from __future__ import annotations
@@ -8,11 +8,9 @@ from __future__ import annotations
 import unicodedata
 
 _PUNYCODE_PREFIX = "xn--"
-_EXTRA_LATIN_LETTERS = "ßæøœđłþðŋ"  # beside letters that are an ASCII one with marks
+_EXTRA_LATIN_LETTERS = "ßæøœđłþðŋ"  # allowed in addition to ASCII letters with diacritics
 _COMPATIBLE_SCRIPTS = ({"CJK", "HIRAGANA", "KATAKANA"}, {"CJK", "HANGUL"}, {"CJK", "BOPOMOFO"})
-_LATIN_LOOKALIKES = frozenset(
-    "авекмнорстухьіјѕһԁԛԝӏгпѡѵҽαβγεηικνορτυχωϲ"
-)  # Cyrillic and Greek letters that look like Latin ones
+_LATIN_LOOKALIKES = frozenset("авекмнорстухьіјѕһԁԛԝӏгпѡѵҽαβγεηικνορτυχωϲ")  # Cyrillic and Greek
 
 
 def display_hostname(name: str) -> str:
@@ -32,7 +30,7 @@ def _decode_label(label: str) -> str:
 
 
 def _is_unambiguous(text: str) -> bool:
-    """Whether nobody takes it for another name."""
+    """Return whether the label cannot be confused with another name."""
     own = [char for char in text if char != "-" and not (char.isascii() and char.isdigit())]
     if not all(unicodedata.category(char) in ("Ll", "Lo", "Lm", "Mn", "Mc") for char in own):
         return False

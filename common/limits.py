@@ -1,7 +1,7 @@
-"""How much Shoal takes at most of what could use up a machine: every such limit, each checked before any work is done.
+"""Defines the limits on all inputs that could exhaust a machine. Each is checked before any work is done.
 
-Those of `Limits` are constants of a process, raised or lowered once at its start by the setting `limits`; the others are fixed.
-docs/reference/limits.md shows them all to users.
+The fields of `Limits` can be changed with the `limits` setting and are fixed at process startup. The rest are constants.
+docs/reference/limits.md documents them all.
 """
 
 from __future__ import annotations
@@ -12,41 +12,39 @@ from typing import NamedTuple
 from common.errors import InvalidArgument
 
 MAX_JSON_BODY = 16 << 20  # bytes
-MAX_JSON_DEPTH = 100  # far more than any request has, and far less than what ends a recursion
-MAX_USER_FILE_SIZE = 4 << 20  # bytes: settings, compose files, accounts
-MAX_COMPOSE_VALUES = 100_000  # an alias counts as all that it stands for
-MAX_PROJECT_VALUES = 1_000_000  # of a project, as often as they are included and extended
+MAX_JSON_DEPTH = 100  # far above any real request, and far below the recursion limit
+MAX_USER_FILE_SIZE = 4 << 20  # bytes; for settings, compose and credentials files
+MAX_COMPOSE_VALUES = 100_000  # per file, with aliases expanded
+MAX_PROJECT_VALUES = 1_000_000  # per project, counting every include and extends
 MAX_COMPOSE_INCLUDES = 1000
 MAX_COMPOSE_DEPTH = 100
-INT64, UINT64, UINT32 = range(-1 << 63, 1 << 63), range(1 << 64), range(1 << 32)  # what Docker's clients can read
-MAX_COMPOSE_READER_MEMORY = 1 << 30  # bytes of the process that reads compose files for a daemon
+INT64, UINT64, UINT32 = range(-1 << 63, 1 << 63), range(1 << 64), range(1 << 32)  # what Docker's clients can parse
+MAX_COMPOSE_READER_MEMORY = 1 << 30  # bytes, for the process that parses compose files for a daemon
 MAX_DOCKERFILE_LINES = 100_000
-MAX_EXPANSION = 1 << 20  # characters that variables may put into one text of a file that users write
-MAX_TOTAL_EXPANSION = 64 << 20  # the same for all texts of a project, or of one stage of a Dockerfile
+MAX_EXPANSION = 1 << 20  # characters that variables may add to one string
+MAX_TOTAL_EXPANSION = 64 << 20  # total per compose project or Dockerfile stage
 MAX_IMAGE_CONFIG_SIZE = 4 << 20  # bytes
-MAX_NETWORK_TASKS = (
-    1022  # of one network on one node: the kernel's bridge has 1,023 ports, and other nodes are behind one of them
-)
-MAX_ARCHIVE_MEMBERS = 100_000  # of `docker load`: not of the layers in it
+MAX_NETWORK_TASKS = 1022  # per network and node; a bridge has 1,023 ports, and one connects to other nodes
+MAX_ARCHIVE_MEMBERS = 100_000  # in a `docker load` archive, excluding files inside layers
 
 
 class Limits(NamedTuple):
-    tasks_per_node: int = 5000  # that all services of a cluster ask for, for each of its nodes
-    completions: int = 100_000  # of one job: the records of its tasks stay
-    volumes: int = 250  # that one service mounts
-    environment: int = 10_000  # variables of one container
-    labels: int = 1 << 20  # characters of one object's labels
-    connections: int = 4096  # to one daemon's API at once
-    audit_days: int = 90  # that the record of a change stays
-    audit_size: int = 16  # MiB of memory that all such records take on a manager
+    tasks_per_node: int = 5000  # desired tasks of all services, per node
+    completions: int = 100_000  # per job, whose task records are retained
+    volumes: int = 250  # mounts per service
+    environment: int = 10_000  # variables per container
+    labels: int = 1 << 20  # characters per object
+    connections: int = 4096  # concurrent API connections per daemon
+    audit_days: int = 90  # retention of audit records
+    audit_size: int = 16  # MiB of audit records in a manager's memory
 
 
-_SETTING_NAMES = {field: field.replace("_", "-") for field in Limits._fields}  # as the setting has them
+_SETTING_NAMES = {field: field.replace("_", "-") for field in Limits._fields}  # as spelled in the setting
 _current = Limits()
 
 
 def parse_limits(given: Mapping[str, int]) -> Limits:
-    """The limits with what the setting says. Raises InvalidArgument."""
+    """Return the default limits with the setting's overrides applied. Raises InvalidArgument."""
     for name, value in given.items():
         if name not in _SETTING_NAMES.values():
             raise InvalidArgument(f"unknown limit {name!r}: known are {', '.join(_SETTING_NAMES.values())}")
@@ -56,7 +54,7 @@ def parse_limits(given: Mapping[str, int]) -> Limits:
 
 
 def configure_limits(given: Mapping[str, int]) -> None:
-    """For a process that starts."""
+    """Set the process-wide limits. Call this once at startup."""
     global _current
     _current = parse_limits(given)
 
@@ -66,12 +64,12 @@ def current_limits() -> Limits:
 
 
 def range_violation(number: int, allowed: range) -> str:
-    """What is wrong with a number that is not in `allowed`, as a sentence's end; "" for one that is."""
+    """Return an error message if `number` is not in `allowed`, otherwise an empty string."""
     return "" if number in allowed else f"{number} is no number from {allowed[0]} to {allowed[-1]}"
 
 
 def check_limit(name: str, value: int, what: str, *, times: int = 1) -> None:
-    """Raises InvalidArgument where `value` is over the limit `name` (of each of `times`); `what` begins the sentence."""
+    """Raise InvalidArgument if `value` exceeds the limit `name` multiplied by `times`. `what` starts the message."""
     limit = getattr(_current, name) * times
     if value > limit:
         raise InvalidArgument(

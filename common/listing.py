@@ -1,11 +1,12 @@
-"""A folder as a client tells it to a daemon that may have most of it already: a listing, and the contents that the daemon lacks. Pure.
+"""Encodes an incremental transfer of a build context: a directory listing, plus the contents of the files that the daemon lacks.
 
-    transfer   record(listing) record(numbers) piece…
-    listing    record(description)…, each folder before what is in it
-    numbers    of the files whose contents follow, by their places in the listing
-    piece      a file's number, and record(data); one without data ends the file
+    transfer   record(listing) record(numbers) chunk…
+    listing    record(entry)…, each directory before its contents
+    numbers    listing indexes of the files whose contents follow
+    chunk      a file's index and record(data); an empty chunk ends the file
 
-A record is four bytes of length and as many bytes. What a description holds depends on the client; `describe` writes Shoal's own.
+A record is a four-byte length followed by that many bytes. The entry format depends on the client, and `encode_entry` writes
+Shoal's. The module performs no I/O.
 """
 
 from __future__ import annotations
@@ -14,15 +15,13 @@ import os
 import struct
 from collections.abc import Collection, Iterator
 
-BUILD_PATH = "/shoal/v1/build"  # POST /build for a body of record(Dockerfile) and a transfer
+BUILD_PATH = "/shoal/v1/build"  # like POST /build; the body is record(Dockerfile) and a transfer
 MAX_LISTING = 256 << 20  # bytes
-CHUNK_HEADER = struct.Struct(">II")  # the file's number, the data's length
-ENTRY_HEADER = struct.Struct(
-    ">IQqQ16s"
-)  # st_mode, size, mtime in seconds, device, stamp; then the path, a zero and the link
+CHUNK_HEADER = struct.Struct(">II")  # file index, data length
+ENTRY_HEADER = struct.Struct(">IQqQ16s")  # mode, size, mtime in seconds, device, stamp; then path, NUL, link
 _STAMP = struct.Struct(">qQ")
 _SECOND = 1_000_000_000
-_TICK, _COARSE_TICK = _SECOND // 50, 2 * _SECOND  # of the kernel's clock for files, twice over; of FAT's
+_TICK, _COARSE_TICK = _SECOND // 50, 2 * _SECOND  # twice the kernel's timestamp granularity; FAT's granularity
 
 
 def encode_record(data: bytes) -> bytes:
@@ -30,7 +29,7 @@ def encode_record(data: bytes) -> bytes:
 
 
 def decode_records(data: bytes) -> Iterator[bytes]:
-    """Raises ValueError where the last one is cut."""
+    """Yield the payload of each record. Raises ValueError if the last one is truncated."""
     at = 0
     while at < len(data):
         start = at + 4
@@ -41,7 +40,7 @@ def decode_records(data: bytes) -> Iterator[bytes]:
 
 
 def encode_transfer_header(listing: bytes, numbers: Collection[int]) -> bytes:
-    """What comes before a transfer's pieces."""
+    """Encode the part of a transfer that precedes the chunks."""
     return encode_record(listing) + encode_record(struct.pack(f">{len(numbers)}I", *numbers))
 
 
@@ -50,9 +49,10 @@ def encode_chunk(number: int, data: bytes) -> bytes:
 
 
 def encode_entry(name: str, mode: int, status: os.stat_result, link: str, now: int) -> bytes:
-    """`link`: a symbolic one's target, or an earlier name of the same file. `now`: nanoseconds, of before the status was asked for.
+    """Encode a listing entry.
 
-    The stamp differs whenever the content may: programs can set a file's mtime back, but not its ctime.
+    `link` is a symlink's target or an earlier hard link to the same file. `now` is a time in nanoseconds taken before the stat
+    call. The stamp changes whenever the content may have changed. It uses ctime, which, unlike mtime, cannot be set back.
     """
     changed = status.st_ctime_ns
     stamp = _STAMP.pack(changed, status.st_ino) if is_timestamp_reliable(changed, now) else os.urandom(_STAMP.size)
@@ -61,5 +61,5 @@ def encode_entry(name: str, mode: int, status: os.stat_result, link: str, now: i
 
 
 def is_timestamp_reliable(moment: int, now: int) -> bool:
-    """Whether a change after `now` gives a file another time than `moment`: within one tick of its file system's clock it does not."""
+    """Return whether a change after `now` would get a timestamp other than `moment`. Within one file system clock tick it would not."""
     return moment < now - (_TICK if moment % _SECOND else _COARSE_TICK)

@@ -1,4 +1,4 @@
-"""Structured logs of the daemons: one line per event on stderr, JSON unless it is a terminal."""
+"""Configures structured logging for the daemons: one line per event on stderr, as JSON unless stderr is a terminal."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from structlog.typing import EventDict, WrappedLogger
 
 from common.masking import mask_nested
 
-_default_fields: dict[str, str] = {}  # what every line of this process says
+_default_fields: dict[str, str] = {}  # added to every log line
 
 
 def set_log_node(id: str) -> None:
-    """From now on lines are this node's, unless they say which other one they are about."""
+    """Add this node ID to all later log lines that do not name a node."""
     _default_fields["node"] = id
 
 
@@ -30,8 +30,9 @@ def _mask_event(_logger: WrappedLogger, _name: str, event: EventDict) -> EventDi
 
 
 def _should_log(record: logging.LogRecord) -> bool:
-    """aiohttp complains of itself where a request ends in the very moment in which a stop gives up waiting for it, and of each request that
-    is no HTTP, which anybody can send."""
+    """Filter out aiohttp's errors about requests that finish just as shutdown times out, and about malformed HTTP, which any
+    client can send.
+    """
     from aiohttp.http_exceptions import HttpProcessingError
     from aiohttp.web import RequestPayloadError
 

@@ -1,4 +1,4 @@
-"""Accounts in addresses (https://user:password@host) are for who made them: everything that is shown goes through here."""
+"""Masks credentials in URLs (https://user:password@host) in all text that is displayed or logged."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ _USERINFO = re.compile(
     )@""",
     re.VERBOSE,
 )
-_UP_TO_LAST_AT = re.compile("^.*@", re.MULTILINE)  # what follows the last @ would be read in vain for each address
+_UP_TO_LAST_AT = re.compile("^.*@", re.MULTILINE)  # avoids rescanning the text after the last @ for each URL
 _ARGV_USERINFO = re.compile(rb"(?<=://)[^/\0]*@")
-_ARGV_STAT_FIELDS = slice(45, 47)  # proc(5): arg_start and arg_end, counted from the state
+_ARGV_STAT_FIELDS = slice(45, 47)  # arg_start and arg_end in proc(5), counted from the state field
 _MASK = "***@"
 
 
 def mask_credentials(text: str) -> str:
-    """The text without the accounts in its addresses."""
+    """Return `text` with the credentials in its URLs masked."""
     return _UP_TO_LAST_AT.sub(lambda line: _USERINFO.sub(_MASK, line[0]), text) if "://" in text else text
 
 
 def mask_nested(value: Any) -> Any:
-    """The same for all texts in lists and maps."""
+    """Mask credentials in all strings of nested lists and maps."""
     match value:
         case str():
             return mask_credentials(value)
@@ -38,12 +38,12 @@ def mask_nested(value: Any) -> Any:
 
 
 def sanitize_line(text: str) -> str:
-    """What somebody else said, in one line and without what controls a terminal."""
+    """Reduce untrusted text to a single line without terminal control characters."""
     return " ".join("".join(sign if sign.isprintable() else " " for sign in text).split())
 
 
 def mask_arguments() -> None:
-    """The same for this process's command line, which every user of the machine may read."""
+    """Mask credentials in this process's command line, which every user of the machine can read."""
     fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
     begin, end = (int(field) for field in fields[_ARGV_STAT_FIELDS])
     shown = ctypes.string_at(begin, end - begin)

@@ -1,15 +1,15 @@
-"""Which known word somebody meant who wrote another one."""
+"""Suggests corrections for misspelled names."""
 
 from __future__ import annotations
 
 from collections.abc import Collection
 
-_MAX_WORD_LENGTH = 40  # characters: comparing takes long for longer ones
+_MAX_WORD_LENGTH = 40  # comparing longer words is slow
 
 
 def closest_match(word: str, known: Collection[str]) -> str:
-    """The nearest of `known`; "" where none is near. Capitals, and _ for -, are no difference."""
-    from difflib import get_close_matches  # only for errors: daemons do without
+    """Return the closest word in `known`, or "" if none is close. Case and the difference between _ and - are ignored."""
+    from difflib import get_close_matches  # imported lazily: needed only for errors
 
     folded = {_normalize(one): one for one in known}
     word = _normalize(word[:_MAX_WORD_LENGTH])
@@ -18,7 +18,7 @@ def closest_match(word: str, known: Collection[str]) -> str:
 
 
 def did_you_mean(word: str, known: Collection[str]) -> str:
-    """What an error message about `word` ends with: the name that was meant, where one is near."""
+    """Return a "did you mean" suffix for an error message, or an empty string if nothing is close."""
     near = closest_match(word, known)
     return f": did you mean {near!r}?" if near else ""
 

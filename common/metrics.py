@@ -1,7 +1,7 @@
-"""Numbers for Prometheus: what counts as things happen, and the text that a scrape gets.
+"""Records Prometheus metrics and renders them for a scrape.
 
-Counting is a few additions without any library; `prometheus_client` (1 MB) is imported with the first scrape. A metric belongs to one
-process: the texts of several are joined line by line.
+Recording needs no library, and `prometheus_client` (1 MB) is imported on the first scrape. Each metric belongs to one process, so
+the outputs of several processes can be concatenated.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _START_TIME = time.time()
 
 
 class Histogram:
-    """How often a duration fell between `bounds` (seconds, upper ones included), and their sum."""
+    """Counts durations in buckets and sums them. `bounds` are inclusive upper bounds in seconds."""
 
     def __init__(self, bounds: Sequence[float] = LATENCY_BUCKETS) -> None:
         self._bounds = bounds
@@ -55,7 +55,7 @@ class Histogram:
         return sum(self._counts)
 
     def buckets(self) -> list[tuple[str, float]]:
-        """Upper bound → how many were no longer, as Prometheus wants it."""
+        """Return each upper bound with its cumulative count, as Prometheus expects."""
         total, found = 0, []
         for bound, count in zip((*map(str, self._bounds), "+Inf"), self._counts, strict=True):
             total += count
@@ -64,7 +64,7 @@ class Histogram:
 
 
 class MetricsPage:
-    """One scrape's answer in the making. Names are without the prefix, labelled values are by their label's value."""
+    """Builds the response to one scrape. Names are passed without the prefix, and labeled values are keyed by label value."""
 
     def __init__(self, prefix: str) -> None:
         self._prefix = prefix
@@ -84,7 +84,7 @@ class MetricsPage:
         self._families.append(family)
 
     def series(self, name: str, help: str, labels: Sequence[str], values: Mapping[tuple[str, ...], float]) -> None:
-        """A gauge with several labels."""
+        """Add a gauge with several labels."""
         from prometheus_client.core import GaugeMetricFamily
 
         family = GaugeMetricFamily(self._prefix + name, help, labels=labels)
@@ -95,7 +95,7 @@ class MetricsPage:
     def counters(
         self, name: str, help: str, label: Sequence[str], values: Iterable[tuple[Sequence[str], float]]
     ) -> None:
-        """The name is without `_total`."""
+        """Add a counter. Pass the name without `_total`."""
         from prometheus_client.core import CounterMetricFamily
 
         family = CounterMetricFamily(self._prefix + name, help, labels=label)
@@ -104,7 +104,7 @@ class MetricsPage:
         self._families.append(family)
 
     def histograms(self, name: str, help: str, label: str, values: Mapping[str, Histogram]) -> None:
-        """With an empty `label` there is one, under "" ."""
+        """Add histograms. If `label` is empty, `values` has a single histogram under the empty key."""
         from prometheus_client.core import HistogramMetricFamily
 
         family = HistogramMetricFamily(self._prefix + name, help, labels=[label] if label else [])
@@ -113,7 +113,7 @@ class MetricsPage:
         self._families.append(family)
 
     def add_process_metrics(self) -> None:
-        """Memory, processor time and age of this process."""
+        """Add the memory usage, CPU time and start time of this process."""
         pages = int(Path("/proc/self/statm").read_text().split()[1])
         self.gauge("resident_memory_bytes", "Memory of this process", pages * os.sysconf("SC_PAGE_SIZE"))
         self.counters("cpu_seconds", "Processor time of this process", (), [((), time.process_time())])
@@ -127,5 +127,5 @@ class MetricsPage:
         return generate_latest(registry)
 
     def collect(self) -> Iterable[Metric]:
-        """For the registry."""
+        """Implement the collector interface of `prometheus_client`."""
         return self._families

@@ -1,4 +1,4 @@
-"""Points in time as users write them in `since` and `until`."""
+"""Parses the timestamps in `since` and `until` parameters."""
 
 from __future__ import annotations
 
@@ -12,14 +12,11 @@ from common.notation.units import parse_duration
 
 _SECOND = 10**9
 _UNIX_TIME = re.compile(r"(\d{1,18})(?:\.(\d{1,9})\d*)?", re.ASCII)
-_MAX_UNIX_SECONDS = 253_402_300_799  # the last second that Python's dates have
+_MAX_UNIX_SECONDS = 253_402_300_799  # the last second that datetime supports
 
 
 def parse_timestamp_ns(text: str) -> int:
-    """A Unix time ("1700000000.5"), an RFC 3339 date, or a duration back from now ("1h30m"): nanoseconds since the epoch.
-
-    Raises InvalidArgument.
-    """
+    """Parse a Unix time, an RFC 3339 date or a duration before now (`1h30m`) to Unix nanoseconds. Raises InvalidArgument."""
     if unix := _UNIX_TIME.fullmatch(text):
         return int(unix[1]) * _SECOND + int((unix[2] or "").ljust(9, "0"))
     with suppress(ValueError):
@@ -34,5 +31,5 @@ def parse_timestamp_ns(text: str) -> int:
 
 
 def parse_datetime(text: str) -> datetime:
-    """The same as a date. Raises InvalidArgument."""
+    """Parse the same formats as `parse_timestamp_ns` to a datetime. Raises InvalidArgument."""
     return datetime.fromtimestamp(min(parse_timestamp_ns(text) / _SECOND, _MAX_UNIX_SECONDS), UTC)

@@ -1,4 +1,4 @@
-"""Waiting for a condition over something that changes now and then."""
+"""Waits for a condition on state that changes occasionally."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 
 class ChangeSignal:
-    """Whoever changes it says `moved`."""
+    """Wakes waiters to recheck their condition. Call `notify` after every change."""
 
     def __init__(self) -> None:
         self._next_change = asyncio.Event()

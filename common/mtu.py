@@ -1,4 +1,4 @@
-"""The MTU that a user chose for a network, on one node or on the cluster."""
+"""Parses the MTU option of local and cluster networks."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from common.errors import InvalidArgument
 
 MTU_OPTION = "com.docker.network.driver.mtu"
-MTU_OPTION_ALIAS = "mtu"  # the same option
+MTU_OPTION_ALIAS = "mtu"
 MIN_IPV6_MTU = 1280  # the kernel disables IPv6 on an interface with a smaller MTU
 
 
 def configured_mtu(options: Mapping[str, str]) -> int | None:
-    """None where none was chosen. Raises InvalidArgument."""
+    """Return the configured MTU, or None if there is none. Raises InvalidArgument."""
     name = MTU_OPTION if options.get(MTU_OPTION) else MTU_OPTION_ALIAS
     text = options.get(name, "")
     if not text:

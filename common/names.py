@@ -1,4 +1,4 @@
-"""Random names for containers and services that were given none: what the sea is like, and what lives in it."""
+"""Generates random names for unnamed containers and services."""
 
 from __future__ import annotations
 
@@ -28,6 +28,6 @@ _CREATURES = _list(
 
 
 def random_name(attempt: int = 0) -> str:
-    """ "swift_herring"; later attempts carry a number, so that a crowded machine finds a free one too."""
+    """Return a name such as swift_herring. Later attempts append a number, so a free name is found even if many are in use."""
     name = f"{secrets.choice(_ADJECTIVES)}_{secrets.choice(_CREATURES)}"
     return f"{name}{secrets.randbelow(10**attempt)}" if attempt else name

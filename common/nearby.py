@@ -1,5 +1,7 @@
-"""The subnets that a machine is in, and the addresses that mean the machine itself. The cluster's networks keep away from such subnets, or
-the machines there could not be reached any more."""
+"""Detects the host's directly connected subnets, and addresses that refer to the host itself.
+
+Cluster networks must avoid those subnets, or the machines in them would become unreachable.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +15,12 @@ _CONTAINER_INTERFACES = re.compile(r"br-[0-9a-z]{12}|shoal[0-9a-f]{1,6}|docker\d
 
 
 def is_container_interface(interface: str) -> bool:
-    """By its name: a bridge or tunnel that was made for containers, and comes and goes with them."""
+    """Return whether the name is that of a bridge or tunnel created for containers."""
     return bool(_CONTAINER_INTERFACES.fullmatch(interface))
 
 
 def connected_subnets(routes: Path = _ROUTE_TABLE) -> list[str]:
-    """IPv4 subnets to which an interface of this machine leads without a gateway; those of containers' networks are left out."""
+    """Return the IPv4 subnets that the host reaches without a gateway, excluding container networks."""
     found = set()
     for line in routes.read_text().splitlines()[1:]:
         interface, destination, gateway, _, _, _, _, mask, *_ = line.split()
@@ -28,22 +30,22 @@ def connected_subnets(routes: Path = _ROUTE_TABLE) -> list[str]:
 
 
 def _parse_hex_address(text: str) -> IPv4Address:
-    """The kernel shows addresses as numbers of the machine's own byte order."""
+    """Parse an address that the kernel prints as hex in host byte order."""
     return IPv4Address(int(text, 16).to_bytes(4, sys.byteorder))
 
 
 def is_local_address(host: str) -> bool:
-    """Whether it means another machine to everybody else: an address of the loopback, or of the link alone."""
+    """Return whether the address is loopback, link-local or unspecified, and so means something different on other machines."""
     return is_link_scoped(host) or ((address := _parse_ip(host)) is not None and address.is_loopback)
 
 
 def is_link_scoped(host: str) -> bool:
-    """Whether no other network leads to this address. At some of them, clouds tell a machine its secrets."""
+    """Return whether the address is link-local or unspecified. Cloud metadata services expose secrets at such addresses."""
     return (address := _parse_ip(host)) is not None and (address.is_link_local or address.is_unspecified)
 
 
 def _parse_ip(host: str) -> IPv4Address | IPv6Address | None:
-    """None for a name."""
+    """Parse an IP address, unwrapping IPv4-mapped ones. Return None for a hostname."""
     try:
         address = ip_address(host.partition("%")[0])
     except ValueError:

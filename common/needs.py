@@ -1,4 +1,4 @@
-"""What Shoal needs of a machine beside Python, and what the distributions call it."""
+"""Lists the executables and libraries that Shoal requires on a host, and the packages that provide them."""
 
 from __future__ import annotations
 
@@ -12,8 +12,10 @@ from common.settings import Settings
 
 
 class Requirement(NamedTuple):
-    """`name`: of a program on the PATH, or of a shared library. `apt`, `dnf`: the package that has it. Without what is not `vital`
-    the daemon runs, but cannot do what `purpose` says."""
+    """Describes an executable on the PATH or a shared library, with its `apt` and `dnf` packages.
+
+    The daemon cannot start without a `vital` one. Without any other, only the feature in `purpose` is unavailable.
+    """
 
     name: str
     purpose: str
@@ -53,7 +55,7 @@ _PACKAGE_MANAGERS: dict[str, tuple[Sequence[str], Callable[[Requirement], str]]]
 
 
 def missing_requirements(settings: Settings | None = None) -> list[Requirement]:
-    """`settings` may name other programs in the place of some."""
+    """Return the missing requirements, except those for which `settings` names a replacement."""
     replaced = _overridden_executables(settings) if settings else {}
     return [need for need in REQUIREMENTS if need.name not in replaced and not need.is_installed]
 
@@ -64,7 +66,7 @@ def _overridden_executables(settings: Settings) -> dict[str, str]:
 
 
 def install_command(needs: Iterable[Requirement]) -> list[str]:
-    """The command by which this machine gets them; none where its package manager is not known."""
+    """Return the command that installs the requirements, or [] if the package manager is not supported."""
     for program, (command, package) in _PACKAGE_MANAGERS.items():
         if shutil.which(program):
             return [*command, *(package(need) for need in needs)]
@@ -72,7 +74,7 @@ def install_command(needs: Iterable[Requirement]) -> list[str]:
 
 
 def check_requirements(settings: Settings) -> None:
-    """Raises InvalidArgument that names all without which the daemon cannot run."""
+    """Raise InvalidArgument if requirements that the daemon cannot run without are missing."""
     for name, chosen in _overridden_executables(settings).items():
         if shutil.which(chosen) is None:
             flag = "runtime" if name == "crun" else name

@@ -1,4 +1,4 @@
-"""The filters of GET /networks, for a node's networks and the cluster's alike."""
+"""Applies the filters of GET /networks to both local and cluster networks."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ BUILTIN_NETWORKS = ("bridge", "host", "none")
 
 
 def matches_network_filters(network: NetworkInspect, filters: Filters, *, used: bool = False) -> bool:
-    """`used`: by others than the containers that it shows."""
+    """Return whether the network passes the filters. `used` means that it is in use by more than the containers it lists."""
     builtin = network.name in BUILTIN_NETWORKS and network.scope == "local"
     return (
         filters.matches_regex("name", network.name)

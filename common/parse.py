@@ -1,8 +1,8 @@
-"""Parsing at the edge: JSON of a request → typed Structs, as Docker's own decoder does it.
+"""Decodes request JSON into typed Structs, with the semantics of Docker's decoder.
 
-A null field means its default (an unknown one nothing), field names match without regard to case, unknown fields are passed over: the
-caller may have their paths. A value of a wrong type is refused with its path, and so is a number that Docker's clients could not read:
-an int is an int64, unless its field says otherwise (common/model/base.py).
+Null means the default value, field names are case-insensitive, and unknown fields are ignored but can be reported to the caller.
+Values of the wrong type are rejected with their path, as are numbers that Docker's clients could not read: an int must fit in
+int64 unless its field declares another range (common/model/base.py).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from common.errors import InvalidArgument
 from common.limits import INT64, MAX_JSON_DEPTH, UINT64, range_violation
 
 T = TypeVar("T")
-_STORABLE_INTS = range(INT64.start, UINT64.stop)  # what can be stored
+_STORABLE_INTS = range(INT64.start, UINT64.stop)
 _GO_SYNTAX_ERRORS = {
     "Expecting property name enclosed in double quotes": "looking for beginning of object key string",
     "Expecting value": "looking for beginning of value",
@@ -31,9 +31,9 @@ _GO_SYNTAX_ERRORS = {
 
 
 def parse_json(data: bytes | str, kind: type[T], unknown: list[str] | None = None) -> T:
-    """Decode a request's JSON into `kind`. Raises InvalidArgument naming the field, as in `HostConfig.Memory`.
+    """Decode JSON into `kind`. Raises InvalidArgument naming the field, such as `HostConfig.Memory`.
 
-    The paths of fields that `kind` does not have are added to `unknown`.
+    The paths of fields that `kind` does not have are appended to `unknown`.
     """
     try:
         raw = msgspec.json.decode(data)
@@ -48,7 +48,7 @@ def parse_json(data: bytes | str, kind: type[T], unknown: list[str] | None = Non
 
 
 def _syntax_error_message(data: bytes | str, reason: str) -> str:
-    """What is wrong with JSON, and at which character: in the words of Docker's answer, which clients and their tests look for."""
+    """Describe a JSON syntax error in Docker's wording, which clients and their tests match."""
     try:
         json.loads(data)
     except json.JSONDecodeError as error:
@@ -62,7 +62,7 @@ def _syntax_error_message(data: bytes | str, reason: str) -> str:
 
 
 def _is_too_deep(raw: Any) -> bool:
-    """Looked at level by level: whatever comes after may go into the value by recursion."""
+    """Return whether the value is nested too deeply. The check is iterative, so that later code can recurse safely."""
     level = [raw]
     for _ in range(MAX_JSON_DEPTH):
         inner = (
@@ -75,7 +75,7 @@ def _is_too_deep(raw: Any) -> bool:
 
 
 def parse_header(text: str, kind: type[T]) -> T:
-    """The same for a header's base64url of JSON, as clients send accounts of registries; what cannot be read is {}, as for Docker."""
+    """Decode a header with base64url-encoded JSON, such as registry credentials. As in Docker, an invalid value is treated as {}."""
     text = text.replace("+", "-").replace("/", "_").rstrip("=")
     try:
         return parse_json(b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True), kind)
@@ -84,12 +84,12 @@ def parse_header(text: str, kind: type[T]) -> T:
 
 
 def encode_header(value: object) -> str:
-    """What parse_header reads."""
+    """Encode a value in the format that `parse_header` reads."""
     return urlsafe_b64encode(msgspec.json.encode(value)).decode()
 
 
 def parse_object(raw: Any, kind: type[T], unknown: list[str] | None = None) -> T:
-    """The same for a value that is already decoded."""
+    """Convert already decoded JSON into `kind`, like `parse_json`."""
     shaped = _Normalizer([] if unknown is None else unknown).normalize(raw, kind, "")
     try:
         return msgspec.convert(shaped, kind)
@@ -98,7 +98,7 @@ def parse_object(raw: Any, kind: type[T], unknown: list[str] | None = None) -> T
 
 
 def _reword_error(reason: str, raw: Any) -> str:
-    """Text that is no base64 in Docker's words, with the place in it."""
+    """Reword a base64 validation error to match Docker's, including the offset."""
     found = re.fullmatch(r"Invalid base64 encoded string - at `\$\.(\w+)`", reason)
     if found is None:
         return reason
@@ -109,14 +109,14 @@ def _reword_error(reason: str, raw: Any) -> str:
 
 @cache
 def _fields(kind: type) -> dict[str, tuple[str, Any]]:
-    """Lower-case name → (exact name, type) of a Struct's fields."""
+    """Map the lowercase name of each Struct field to its exact name and type."""
     hints = get_type_hints(kind, include_extras=True)
     return {f.encode_name.lower(): (f.encode_name, hints[f.name]) for f in msgspec.structs.fields(kind)}
 
 
 @dataclass(frozen=True)
 class _Normalizer:
-    """Renames keys to their exact spelling, drops nulls, puts unknown fields aside; all else is msgspec's to judge."""
+    """Fixes the case of keys, drops nulls, collects unknown fields and checks integer ranges. msgspec validates the rest."""
 
     unknown: list[str]
 
@@ -150,7 +150,7 @@ class _Normalizer:
         shaped = {}
         for key, value in raw.items():
             if value is None:
-                continue  # says nothing, whatever its name: docker-py names a container's network so
+                continue  # ignored even if unknown: docker-py sends a container's network this way
             if known := fields.get(key.lower()):
                 shaped[known[0]] = self.normalize(value, known[1], _join(path, key))
             else:

@@ -1,6 +1,7 @@
-"""Worker → manager: places of users' containers (guests) on the cluster's networks, over POST and DELETE /shoal/v1/guests.
+"""Defines the requests with which a worker attaches standalone containers to cluster networks (POST and DELETE /shoal/v1/guests).
 
-Unlike tasks, guests are not the control plane's; but their addresses are, so that they never meet a task's.
+The control plane does not manage these containers, but it allocates their addresses so that they never conflict with those of
+tasks.
 """
 
 from __future__ import annotations
@@ -11,11 +12,11 @@ from common.errors import Forbidden
 from common.model import AttachedContainer, Network
 
 ATTACHMENTS_PATH = "/shoal/v1/guests"
-NETWORK_LOOKUP_PATH = "/shoal/v1/guests/network"  # which network of the cluster is meant
+NETWORK_LOOKUP_PATH = "/shoal/v1/guests/network"  # resolves a name or ID to a cluster network
 
 
 def not_attachable_error(reference: str, name: str) -> Forbidden:
-    """In the words that Docker's users know."""
+    """Build the error for a network that is not attachable, in Docker's wording."""
     return Forbidden(
         f"Could not attach to network {reference}: rpc error: code = PermissionDenied desc = "
         f"network {name} not manually attachable",
@@ -24,7 +25,7 @@ def not_attachable_error(reference: str, name: str) -> Forbidden:
 
 
 class AttachRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """`network` by name or id; `addresses` are wishes, without prefix length; `names` are the container's there."""
+    """Requests an attachment to `network` (name or ID), with static `addresses` (no prefix length) and DNS `names`."""
 
     node_id: str
     container_id: str
@@ -34,7 +35,7 @@ class AttachRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NetworkLookupRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """`network` by name or id."""
+    """Looks up a cluster network by name or ID."""
 
     network: str
 
@@ -45,14 +46,14 @@ class NetworkLookupResponse(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AttachResponse(msgspec.Struct, frozen=True, kw_only=True):
-    """The answer: the network as the node has to make it known, and the addresses that were given."""
+    """Holds the network for the node to set up and the allocated addresses."""
 
     network: Network
     guest: AttachedContainer
 
 
 class DetachRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """The container left the network with this id."""
+    """Reports that a container has left a network."""
 
     node_id: str
     container_id: str

@@ -1,4 +1,4 @@
-"""The fields of Protocol Buffers' wire format, without their meaning. Child processes import this: nothing heavy."""
+"""Handles the Protocol Buffers wire format without a schema. Child processes import this module, so it must stay lightweight."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def encode_varint(value: int) -> bytes:
 
 
 def iter_fields(data: bytes) -> Iterator[tuple[int, int, Any]]:
-    """(number, wire type, value) of each field: an int, or bytes. Raises ValueError, IndexError."""
+    """Yield the number, wire type and value (int or bytes) of each field. Raises ValueError or IndexError."""
     at = 0
     while at < len(data):
         tag, at = _read_varint(data, at)
@@ -41,7 +41,7 @@ def iter_fields(data: bytes) -> Iterator[tuple[int, int, Any]]:
 
 
 def _read_varint(data: bytes, at: int) -> tuple[int, int]:
-    if data[at] < 0x80:  # all tags and most lengths
+    if data[at] < 0x80:  # fast path for tags and short lengths
         return data[at], at + 1
     result = 0
     for shift in range(0, 70, 7):

@@ -1,20 +1,20 @@
-"""How a manager's node reaches the containers of tasks on other nodes.
+"""Defines how a manager node accesses task containers on other nodes.
 
-Its manager says where a container is, and gives a grant for that node. The node's peer port then serves a web socket that carries
-one HTTP connection to the endpoints of its Engine API that are about tasks' containers: binary messages are its bytes, and an
-empty one is the end of one direction. After both ends the next connection begins.
+The manager returns the container's location and a grant for its node. That node's peer port serves a WebSocket, which tunnels one
+HTTP connection to the Engine API endpoints for task containers. Binary messages carry the bytes, and an empty message closes one
+direction. Once both are closed, the next connection starts.
 """
 
 from __future__ import annotations
 
 import msgspec
 
-LOCATE_PATH = "/shoal/v1/containers"  # on the manager's UNIX socket: all nodes; with what a user calls a container behind it, that one's
-TUNNEL_PATH = "/shoal/v1/containers"  # on nodes' peer ports
+LOCATE_PATH = "/shoal/v1/containers"  # on the manager's UNIX socket; lists nodes, or locates /{container}
+TUNNEL_PATH = "/shoal/v1/containers"  # on the peer port
 
 
 class NodeLocation(msgspec.Struct, frozen=True, kw_only=True):
-    """`address` is host:port of the node's peer port, empty where it has none; `host` is what people call the node."""
+    """Locates a node. `address` is the host:port of its peer port, if it has one, and `host` is its display name."""
 
     node_id: str
     host: str
@@ -23,9 +23,9 @@ class NodeLocation(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ContainerLocation(NodeLocation, frozen=True, kw_only=True):
-    """`task_id` is empty for a container of no task, whose own name is then `task_name`.
+    """Locates a container. For a standalone container, `task_id` is empty and `task_name` is the container's name.
 
-    `closed`: why the asker may not enter the container, though it is of a stack of his; "" where he may.
+    `closed`, if set, is the reason the caller may not enter the container even though it belongs to one of the caller's stacks.
     """
 
     task_id: str

@@ -1,10 +1,10 @@
-"""Why a request came to nothing, in words for people."""
+"""Describes failed requests for users."""
 
 from __future__ import annotations
 
 
 def describe_request_error(error: BaseException) -> str:
-    """aiohttp's own sentence about a connection that failed shows its TLS context, too."""
+    """Return a short description of the error. aiohttp's own message for a failed connection would include its TLS context."""
     host, port, told = (getattr(error, name, None) for name in ("host", "port", "strerror"))
     if host and port and told:
         return f"cannot connect to {host}:{port} ({told})"

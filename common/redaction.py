@@ -1,6 +1,6 @@
-"""Hides from the role view what may be secret, in all answers. Names of variables and options stay.
+"""Redacts potentially secret values from all responses to the view role. Names of variables and options are kept.
 
-Where users choose the names, in options and compose projects, only what is named here is shown.
+In driver options and compose projects, users choose the keys, so only the values of allowlisted keys are shown.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from common.caller import VIEW, Caller
 from common.masking import mask_credentials
 
 MASK = "***"
-_MAX_INLINE_SIZE = 1 << 18  # bytes of an answer that others must not wait for
+_MAX_INLINE_SIZE = 1 << 18  # bytes; larger responses are redacted off the event loop
 _ENV_KEYS = frozenset({"env", "environment"})
-_SECRET_KEYS = re.compile(r"data|.*(passw|token|credential).*", re.IGNORECASE)  # a config's content, accounts
+_SECRET_KEYS = re.compile(r"data|.*(passw|token|credential).*", re.IGNORECASE)  # config data and credentials
 _OPTION_MAP_KEYS = frozenset({"options", "driveropts", "driver_opts", "storageopt", "storage_opt"})
 _SAFE_OPTIONS = re.compile(
     r"(cache-)?(max-size|max-file|compress|disabled)|max-buffer-size|mode|size|type|encrypted|com\.docker\.network\..+"
@@ -33,14 +33,14 @@ pre_start pre_stop privileged profiles pull_policy read_only restart runtime sca
 stop_grace_period stop_signal storage_opt sysctls template_driver tmpfs tty ulimits user userns_mode uts volumes volumes_from
 working_dir
 """
-_SAFE_COMPOSE_KEYS = frozenset(_SAFE_COMPOSE_KEY_LIST.split())  # of the parts of a compose project
-# A step of an image's history with variables.
+_SAFE_COMPOSE_KEYS = frozenset(_SAFE_COMPOSE_KEY_LIST.split())  # in the objects of a compose project
+# Matches a step in an image's history that sets variables.
 _HISTORY_VARIABLES = re.compile(r"(\b(?:ENV|ARG)\s+[^\s=]+|\|\d+ [^\s=]+)[\s=].*", re.DOTALL)
 _decode, _encode = msgspec.json.decode, msgspec.json.encode
 
 
 async def redact_response(response: web.StreamResponse, asker: Caller) -> web.StreamResponse:
-    """The answer as the asker may read it."""
+    """Return the response, redacted if the caller has the view role."""
     if asker.role != VIEW or not isinstance(response, web.Response) or response.content_type != "application/json":
         return response
     if body := response.body:
@@ -101,7 +101,7 @@ def _redact_compose_section(given: dict[str, dict[str, Any]]) -> dict[str, Any]:
 
 
 def _redact_variables(part: Any) -> Any:
-    """["NAME=value"], or {"NAME": "value"} as compose files have them."""
+    """Mask the values of ["NAME=value"] or, as in compose files, {"NAME": "value"}."""
     match part:
         case dict():
             return dict.fromkeys(part, MASK)

@@ -1,6 +1,6 @@
-"""Image references ("busybox", "localhost:5000/team/app:1.2@sha256:…"): parsed, completed and shown short, as Docker does.
+"""Parses, normalizes and shortens image references such as busybox or localhost:5000/team/app:1.2@sha256:…, as Docker does.
 
-The grammar is that of github.com/distribution/reference. Nothing here knows whether an image exists.
+The grammar is that of github.com/distribution/reference. This module does not check whether an image exists.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _HUB_NAMES = ("", DEFAULT_DOMAIN, "index.docker.io", DOCKER_HUB_HOST)
 
 
 class Reference(NamedTuple):
-    """A complete name: `domain` "docker.io", `path` "library/busybox"; `tag` and `digest` are empty where not given."""
+    """Holds a fully qualified reference, such as domain docker.io and path library/busybox. `tag` and `digest` may be empty."""
 
     domain: str
     path: str
@@ -32,12 +32,12 @@ class Reference(NamedTuple):
 
     @property
     def name(self) -> str:
-        """docker.io/library/busybox"""
+        """Return the full name, such as docker.io/library/busybox."""
         return f"{self.domain}/{self.path}"
 
     @property
     def familiar_name(self) -> str:
-        """The name as people write it: busybox, team/app, localhost:5000/app."""
+        """Return the short name, such as busybox, team/app or localhost:5000/app."""
         if self.domain != DEFAULT_DOMAIN:
             return self.name
         library, slash, rest = self.path.partition("/")
@@ -55,12 +55,12 @@ class Reference(NamedTuple):
         return (f":{self.tag}" if self.tag else "") + (f"@{self.digest}" if self.digest else "")
 
     def with_default_tag(self) -> Reference:
-        """With the tag "latest" where neither a tag nor a digest was given."""
+        """Return the reference with the tag `latest` if it has neither a tag nor a digest."""
         return self if self.tag or self.digest else self._replace(tag="latest")
 
 
 def parse_reference(text: str) -> Reference:
-    """Parse what a user wrote. Raises InvalidArgument with Docker's sentence ("invalid reference format")."""
+    """Parse a reference. Raises InvalidArgument with Docker's message, `invalid reference format`."""
     rest, at, digest = text.partition("@")
     if at and not _DIGEST.fullmatch(digest):
         raise InvalidArgument(f"invalid reference format: {text!r} has no valid digest behind '@'")
@@ -75,7 +75,7 @@ def parse_reference(text: str) -> Reference:
 
 
 def registry_domain(address: str) -> str:
-    """The registry that people write as `address`, maybe as a URL, in the way images name it; the Hub has several names."""
+    """Convert a registry host or URL to the domain used in image references. All names of Docker Hub become docker.io."""
     host = re.sub(r"^https?://", "", address).split("/")[0]
     return DEFAULT_DOMAIN if host in _HUB_NAMES else host
 

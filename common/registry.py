@@ -1,6 +1,6 @@
-"""Worker → manager: what a node's registry asks of the cluster's state, over POST /shoal/v1/registry/…
+"""Defines the requests that a node's registry sends to a manager (POST /shoal/v1/registry/…).
 
-A question whose answer is "there is no such thing" is answered by an empty one, not by an error: what it means is the registry's.
+A lookup of a missing object returns an empty response instead of an error, and the registry decides what that means.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ DELETE, TAGS, REPOSITORIES, REFERRERS, USAGE = (
 REPORT_HELD, CHECK_REPLICATION, FIND_SOURCES, COLLECT, CONFIGURE = (
     PREFIX + name for name in ("held", "copies", "sources", "collect", "configure")
 )
+# allowed for every node; deletion and cluster-wide changes are for managers only
 NODE_PATHS = frozenset(
     {
         FIND_MANIFEST,
@@ -37,7 +38,7 @@ NODE_PATHS = frozenset(
         CHECK_REPLICATION,
         FIND_SOURCES,
     }
-)  # of every node; what takes away from others, or is for all, is for managers
+)
 
 
 class Message(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,7 +46,7 @@ class Message(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Blob(Message, frozen=True, kw_only=True):
-    """`content`: the sha256 digest where `digest` is another one."""
+    """Describes a blob. `content` is its sha256 digest if `digest` uses another algorithm."""
 
     digest: str
     size: int
@@ -53,12 +54,12 @@ class Blob(Message, frozen=True, kw_only=True):
 
     @property
     def content_digest(self) -> str:
-        """What the bytes are kept as."""
+        """Return the digest under which the data is stored."""
         return self.content or self.digest
 
 
 class FindManifest(Message, frozen=True, kw_only=True):
-    """`reference`: a tag, or a digest."""
+    """Looks up a manifest by tag or digest."""
 
     repository: str
     reference: str
@@ -70,7 +71,7 @@ class Manifest(Message, frozen=True, kw_only=True):
     media_type: str
     content: str = ""
     artifact_type: str = ""
-    at: datetime | None = None  # when the tag, or the manifest asked for by digest, was last put
+    at: datetime | None = None  # last push of the tag, or of the manifest if looked up by digest
 
     @property
     def content_digest(self) -> str:
@@ -78,7 +79,7 @@ class Manifest(Message, frozen=True, kw_only=True):
 
 
 class FoundManifest(Message, frozen=True, kw_only=True):
-    """`known`: the repository is."""
+    """Holds the manifest, if found. `known` is whether the repository exists."""
 
     manifest: Manifest | None = None
     known: bool = False
@@ -95,7 +96,7 @@ class FoundBlob(Message, frozen=True, kw_only=True):
 
 
 class PutBlob(Message, frozen=True, kw_only=True):
-    """The node has these bytes durably, and they belong to the repository from now on. Idempotent."""
+    """Adds a blob that the node has stored durably to a repository. Idempotent."""
 
     node_id: str
     repository: str
@@ -103,7 +104,7 @@ class PutBlob(Message, frozen=True, kw_only=True):
 
 
 class MountBlob(Message, frozen=True, kw_only=True):
-    """A blob that repository `source` (empty: any) has is to be in `repository` too."""
+    """Adds a blob from the repository `source`, or from any if it is empty, to `repository`."""
 
     repository: str
     digest: str
@@ -111,7 +112,7 @@ class MountBlob(Message, frozen=True, kw_only=True):
 
 
 class PutManifest(Message, frozen=True, kw_only=True):
-    """As PutBlob, for a manifest. `tags` are to mean it. `lacking`: it may name blobs and children that are not there (yet)."""
+    """Adds a durably stored manifest and points `tags` to it. With `lacking`, it may reference missing blobs and children."""
 
     node_id: str
     repository: str
@@ -124,13 +125,13 @@ class PutManifest(Message, frozen=True, kw_only=True):
 
 
 class MissingDigests(Message, frozen=True, kw_only=True):
-    """Digests that a manifest names and its repository lacks: with any of them nothing was changed."""
+    """Lists the referenced digests that the repository lacks. If there are any, nothing was changed."""
 
     digests: list[str] = []
 
 
 class DeleteRequest(Message, frozen=True, kw_only=True):
-    """`reference`: a tag, or the digest of a manifest or (`blob`) of a blob."""
+    """Deletes a tag or a manifest digest, or a blob digest if `blob` is set."""
 
     repository: str
     reference: str
@@ -138,7 +139,7 @@ class DeleteRequest(Message, frozen=True, kw_only=True):
 
 
 class DeleteResult(Message, frozen=True, kw_only=True):
-    """`users`: manifests that name the blob, which therefore stays."""
+    """Reports the result of a deletion. `users` are the manifests whose references prevented deleting a blob."""
 
     done: bool = False
     known: bool = False
@@ -146,7 +147,7 @@ class DeleteResult(Message, frozen=True, kw_only=True):
 
 
 class ListRequest(Message, frozen=True, kw_only=True):
-    """Of the tags of a repository, or of all repositories where it is empty: at most `limit` (none: all) after `last`."""
+    """Requests up to `limit` (None for all) tags after `last`, or repository names if `repository` is empty."""
 
     repository: str = ""
     last: str = ""
@@ -160,7 +161,7 @@ class NameList(Message, frozen=True, kw_only=True):
 
 
 class FindReferrers(Message, frozen=True, kw_only=True):
-    """Manifests about `subject`; of one `artifact_type`, where it is given; those after the digest `last`."""
+    """Requests the manifests that refer to `subject`, after the digest `last` and optionally of one `artifact_type`."""
 
     repository: str
     subject: str
@@ -174,26 +175,26 @@ class Referrers(Message, frozen=True, kw_only=True):
 
 
 class HeldContent(Message, frozen=True, kw_only=True):
-    """The node has these bytes durably."""
+    """Reports that the node has stored this content durably."""
 
     node_id: str
     digests: list[str]
 
 
 class CheckReplication(Message, frozen=True, kw_only=True):
-    """Ask whether these bytes are on as many nodes as can be had."""
+    """Checks whether this content is replicated to as many nodes as possible."""
 
     digests: list[str]
 
 
 class ReplicationStatus(Message, frozen=True, kw_only=True):
-    """Of those asked for: the ones that are not on enough nodes yet."""
+    """Lists the requested digests that are still under-replicated."""
 
     waiting: list[str] = []
 
 
 class FindSources(Message, frozen=True, kw_only=True):
-    """The node wants these bytes from nodes that keep them."""
+    """Requests nodes from which this node can fetch the content."""
 
     node_id: str
     digest: str
@@ -204,8 +205,10 @@ class Sources(Message, frozen=True, kw_only=True):
 
 
 class CollectGarbage(Message, frozen=True, kw_only=True):
-    """Remove from all repositories blobs that nothing names since `grace` seconds; with `untagged`, also manifests that no tag,
-    index or subject leads to."""
+    """Removes from all repositories the blobs that have been unreferenced for `grace` seconds.
+
+    With `untagged`, it also removes manifests that are not reachable from a tag, an index or a subject.
+    """
 
     grace: float
     untagged: bool = False
@@ -214,11 +217,11 @@ class CollectGarbage(Message, frozen=True, kw_only=True):
 class CollectionResult(Message, frozen=True, kw_only=True):
     manifests: int = 0
     blobs: int = 0
-    size: int = 0  # bytes that no repository has any more
+    size: int = 0  # bytes no longer in any repository
 
 
 class RepositoryUsage(Message, frozen=True, kw_only=True):
-    """`size`: bytes of its blobs and manifests, each once; others may have some of them too."""
+    """Reports a repository's usage. `size` counts each blob and manifest once, in bytes, even if other repositories share it."""
 
     name: str
     tags: int
@@ -228,7 +231,7 @@ class RepositoryUsage(Message, frozen=True, kw_only=True):
 
 
 class NodeUsage(Message, frozen=True, kw_only=True):
-    """`size`: bytes that the node has for the registry. `waiting`: blobs that it is to have, and has not yet."""
+    """Reports a node's usage. `size` is in bytes, and `waiting` counts the blobs that it has yet to fetch."""
 
     id: str
     hostname: str
@@ -238,7 +241,7 @@ class NodeUsage(Message, frozen=True, kw_only=True):
 
 
 class RegistryUsage(Message, frozen=True, kw_only=True):
-    """`size`: bytes, each blob once. `idle`: those that nothing names. `thin`: blobs on fewer nodes than wanted."""
+    """Reports the registry's usage. `size` counts each blob once, in bytes. `idle` is unreferenced, and `thin` is under-replicated."""
 
     config: RegistryConfig
     repositories: list[RepositoryUsage] = []
@@ -250,7 +253,7 @@ class RegistryUsage(Message, frozen=True, kw_only=True):
 
 
 class ConfigureRequest(Message, frozen=True, kw_only=True):
-    """What is None stays as it is."""
+    """Updates the registry's configuration. None leaves a value unchanged."""
 
     copies: int | None = None
     patience: int | None = None

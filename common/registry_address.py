@@ -1,4 +1,4 @@
-"""Where a node's registry listens, as the setting `registry` tells: host:port, of loopback or not; and the mirrors of others."""
+"""Parses the `registry` setting, which lists the listen addresses of a node's registry, and the `registry-mirrors` setting."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ OFF = "off"
 
 
 class ListenAddress(NamedTuple):
-    """`hosts`: the addresses to listen on."""
+    """Holds the IP addresses and the port to listen on."""
 
     hosts: tuple[str, ...]
     port: int
@@ -24,7 +24,7 @@ class ListenAddress(NamedTuple):
 
 
 def parse_listen_address(text: str) -> ListenAddress:
-    """Raises InvalidArgument."""
+    """Parse localhost:PORT or IP:PORT. Raises InvalidArgument."""
     host, _, port = text.rpartition(":")
     if not (host and port.isdecimal() and 0 <= int(port) < 1 << 16):
         raise InvalidArgument(f"invalid registry address {text!r}: it looks like localhost:5000, or is {OFF}")
@@ -43,14 +43,14 @@ def listen_addresses(settings: list[str]) -> list[ListenAddress]:
 
 
 def parse_mirrors(settings: Iterable[str]) -> Iterator[tuple[str, str]]:
-    """Registries and the addresses of their mirrors, as the setting `registry-mirrors` names them."""
+    """Yield the registry and mirror URL of each `registry-mirrors` entry."""
     for text in settings:
         of, _, url = text.rpartition("=")
         yield of or DEFAULT_DOMAIN, url.rstrip("/")
 
 
 def is_local_registry(host: str, settings: list[str]) -> bool:
-    """Whether `host` (as in a reference: localhost:5000) is this node's own registry, on loopback."""
+    """Return whether `host`, such as localhost:5000, is this node's own registry on loopback."""
     name, _, port = host.rpartition(":")
     return any(
         address.is_loopback and port == str(address.port) and (name == "localhost" or name.strip("[]") in address.hosts)

@@ -1,4 +1,4 @@
-"""Handing an HTTP request on to another server, and its answer back, as they are."""
+"""Forwards HTTP requests to another server and relays the responses unchanged."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from common.caller import CALLER_HEADER
 _HOP_HEADERS = frozenset(
     {
         *("connection", "keep-alive", "transfer-encoding", "upgrade", "host", "content-length", "server", "date"),
-        CALLER_HEADER.lower(),  # each side says itself who asks
+        CALLER_HEADER.lower(),  # each hop sets the caller itself
     }
 )
 
 
 def forwardable_headers(headers: Mapping[str, str]) -> dict[str, str]:
-    """Without those that are about one connection, or one server."""
+    """Return the headers without those specific to one connection or server."""
     return {name: text for name, text in headers.items() if name.lower() not in _HOP_HEADERS}
 
 
 async def relay_response(request: web.Request, answer: aiohttp.ClientResponse) -> web.StreamResponse:
-    """Stream the answer to who asked. Raises aiohttp.ClientError where it breaks off."""
+    """Stream the upstream response to the client. Raises aiohttp.ClientError if it is interrupted."""
     plain = answer.status != 200 or answer.content_length is not None
     response = (
         web.StreamResponse(status=answer.status, reason=answer.reason)
@@ -39,5 +39,5 @@ async def relay_response(request: web.Request, answer: aiohttp.ClientResponse) -
             await response.write(chunk)
         await response.write_eof()
     except ConnectionResetError:
-        pass  # the client went away; leaving the other request's context closes that side too
+        pass  # the client disconnected; exiting the upstream request's context closes that side
     return response

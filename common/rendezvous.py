@@ -1,4 +1,4 @@
-"""Two requests that belong together meet by a name that both know, whichever of them comes first."""
+"""Pairs two related requests by a shared key, regardless of which arrives first."""
 
 from __future__ import annotations
 
@@ -7,18 +7,18 @@ from collections.abc import Hashable, Iterator
 from contextlib import contextmanager
 from typing import Generic, TypeVar
 
-OFFER_TIMEOUT = 10.0  # seconds that what is asked for may come later
+OFFER_TIMEOUT = 10.0  # seconds
 T = TypeVar("T")
 
 
 class Rendezvous(Generic[T]):
     def __init__(self) -> None:
         self._offers: dict[Hashable, T] = {}
-        self._new_offer = asyncio.Event()  # replaced with each offer
+        self._new_offer = asyncio.Event()  # replaced after each offer
 
     @contextmanager
     def offer(self, name: Hashable, offered: T) -> Iterator[None]:
-        """For the length of the block, or until somebody takes it. A newer one of the same name comes in its place."""
+        """Offer a value until the block exits or it is taken. A newer offer with the same name replaces it."""
         self._offers[name] = offered
         self._new_offer.set()
         self._new_offer = asyncio.Event()
@@ -29,7 +29,7 @@ class Rendezvous(Generic[T]):
                 del self._offers[name]
 
     async def get(self, name: Hashable, *, take: bool = False) -> T:
-        """What is offered; nobody else gets it once it is taken. Raises TimeoutError where nothing comes in time."""
+        """Wait for an offer and return it, removing it if `take` is set. Raises TimeoutError."""
         async with asyncio.timeout(OFFER_TIMEOUT):
             while name not in self._offers:
                 await self._new_offer.wait()

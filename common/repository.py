@@ -1,4 +1,4 @@
-"""What a manager asks its node's daemon for: the compose project in a git repository (POST /shoal/v1/repository)."""
+"""Defines the request with which a manager has its local daemon load a compose project from git (POST /shoal/v1/repository)."""
 
 from __future__ import annotations
 
@@ -9,9 +9,13 @@ REPOSITORY_PATH = "/shoal/v1/repository"
 
 
 class FetchProjectRequest(Spec, frozen=True, kw_only=True):
-    """`key`: what opens the repository, a token or an SSH key. `known`: the commit of which nothing has to be told; `hosts`: the keys
-    by which the repository's host is known, as SSH's known_hosts has them. `accounts`: for registries of the project's images, as
-    builds bring them (X-Registry-Config); `cluster`: those of the cluster, by registry (X-Registry-Auth)."""
+    """Requests the project in a repository.
+
+    - `key`: the repository's token or SSH key. `hosts`: its SSH host keys, in known_hosts format.
+    - `known`: a commit for which no deployment needs to be returned.
+    - `accounts`: registry credentials for the project's images (X-Registry-Config).
+    - `cluster`: the cluster's registry credentials, by registry (X-Registry-Auth).
+    """
 
     stack: str
     follow: GitOpsSource
@@ -23,7 +27,7 @@ class FetchProjectRequest(Spec, frozen=True, kw_only=True):
 
 
 class FetchProjectResponse(Spec, frozen=True, kw_only=True):
-    """`deployment` is None where the branch is still at the commit that was known."""
+    """Holds the fetched commit. `deployment` is None if the branch is still at the known commit."""
 
     commit: str
     deployment: Deployment | None = None

@@ -1,14 +1,14 @@
-"""All endpoints of the Engine API, each with what the product's parts have to know of it.
+"""Lists every Engine API endpoint with the roles that may call it and its routing flags.
 
-**Roles** that may use it stand first; admins may use all, and an endpoint that is not here is theirs alone. A role still sees and changes
-only its own: of the role deploy, managers (manager/validation/confinement.py) and nodes (worker/api/confined.py) look at the objects
-themselves. docs/reference/roles.md is made from this table. Then come its **marks**:
+Admins can call everything, and unlisted endpoints are admin-only. Access to individual objects is checked separately for the
+deploy role, by managers (manager/validation/confinement.py) and nodes (worker/api/confined.py). docs/reference/roles.md is
+generated from this table. The flags are:
 
-    tunnel    managers' nodes reach it on other nodes, for containers of tasks and volumes of services (worker/tunnel)
-    enters    who uses it can do in a container whatever that one may
-    duplex    both sides send at once, until both have ended
-    lists     its answer has containers, of which the role deploy sees its own
-    managers  nodes hand it on as it is. They do so with all below its first word, which is /{cluster_path} to them
+    tunnel    manager nodes forward it to other nodes, for task containers and service volumes (worker/tunnel)
+    enters    it gives the caller all of the container's privileges
+    duplex    both sides stream concurrently until both have closed
+    lists     the response lists containers, which are filtered for the deploy role
+    managers  nodes forward it unchanged, like every path with the same first segment (their route /{cluster_path})
 """
 
 from __future__ import annotations
@@ -240,7 +240,7 @@ ROUTE_POLICY: Mapping[str, frozenset[str]] = {
 
 
 def allowed_routes(role: str) -> list[str]:
-    """The routes that a role may use, "*" for all of them: pages offer nothing else."""
+    """Return the endpoints that a role may call, or ["*"] for all. The dashboard offers only these."""
     return ["*"] if role == ADMIN else [route for route, words in ROUTE_POLICY.items() if role in words]
 
 
@@ -249,7 +249,7 @@ def has_route_flag(route: str, mark: str) -> bool:
 
 
 def check_route_access(asker: Caller, method: str, path: str) -> None:
-    """Raises Forbidden. `path` is the route's, without the API's version."""
+    """Raise Forbidden if the caller's role may not call the endpoint. `path` is the route pattern without the API version."""
     if asker.role == ADMIN:
         return
     known = (f"{one} {path}" for one in (method, "GET" if method == "HEAD" else method, "*"))

@@ -1,4 +1,4 @@
-"""What a manager tells its own node of volumes' backups: where the work is to be done, and the target with its accounts and key."""
+"""Defines how a node queries its own manager about a volume backup: which node should run it, and the target with its secrets."""
 
 from __future__ import annotations
 
@@ -13,8 +13,11 @@ RESTORED_VOLUME_PATH = f"{TARGETS_PATH}/home"
 
 
 class BackupSiteRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """`volume`: the one to save, or whose backups it is about. `node`: by what a user calls it; empty for the one with the volume.
-    `target`: its name, empty for that of the volume's plan. `strict`: it must be there. `restored`: the volume that is to be made."""
+    """Describes a backup operation on `volume`.
+
+    `node` is a user-supplied node reference, and defaults to the volume's node. `target` defaults to that of the volume's backup
+    plan, and must exist if `strict` is set. `restored` is the volume that a restore creates.
+    """
 
     volume: str = ""
     node: str = ""
@@ -24,14 +27,17 @@ class BackupSiteRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RestoredVolume(msgspec.Struct, frozen=True, kw_only=True):
-    """The volume is on the node now."""
+    """Reports that a volume has been restored on a node."""
 
     volume: str
     node_id: str
 
 
 class BackupSite(msgspec.Struct, frozen=True, kw_only=True):
-    """`place`: None where any node will do. `target`: None where the managers know none of that name."""
+    """Holds the node and target for an operation.
+
+    `place` is None if any node can run it, and `target` is None if managers do not know it.
+    """
 
     place: NodeLocation | None = None
     target: Target | None = None

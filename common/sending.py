@@ -1,4 +1,4 @@
-"""How requests are passed on: aiohttp repeats a DELETE whose connection ends before the answer, and then what it removed is "not found"."""
+"""Stops aiohttp from retrying a DELETE whose connection closed before the response, since the retry would report `not found`."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ import aiohttp
 
 
 async def no_delete_retry(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
-    """A middleware for aiohttp.ClientSession: a DELETE that may have been heard fails with a ClientConnectionError."""
+    """Raise ClientConnectionError instead of retrying a DELETE that may have been received. Use as a ClientSession middleware."""
     try:
         return await send(request)
-    except aiohttp.ClientConnectorError:  # nobody was there to hear it
+    except aiohttp.ClientConnectorError:  # the request was never sent
         raise
     except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
         if request.method == "DELETE":

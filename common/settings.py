@@ -1,6 +1,6 @@
-"""The settings of a node daemon: one definition for flags, the TOML file and environment variables.
+"""Defines the daemon's settings once for flags, the TOML file and environment variables.
 
-Reading them from those three places is shoal/settings.py's work; everyone else receives the finished object.
+shoal/settings.py reads those three sources, and all other code receives the resulting object.
 """
 
 from __future__ import annotations
@@ -21,9 +21,10 @@ DEFAULT_GROUP = "shoal"
 
 
 def group_id(name: str) -> int | None:
-    """The group that may use the UNIX socket, by name or number; None for root alone, as where there is none of the default name.
+    """Return the ID of the group, given by name or number, that may use the UNIX socket.
 
-    Raises InvalidArgument for another one that this machine does not know.
+    Return None (root only) if the name is empty or the default group does not exist. Raises InvalidArgument for any other unknown
+    group.
     """
     if name.isdecimal():
         return int(name)
@@ -38,72 +39,71 @@ def group_id(name: str) -> int | None:
 
 
 class Settings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", forbid_unknown_fields=True):
-    """All settings with their defaults. Paths are absolute; an empty text means "choose"."""
+    """Holds all settings and their defaults. Paths are absolute, and an empty string selects a value automatically."""
 
     root: Path = Path(DEFAULT_ROOT)
     state: Path = Path(DEFAULT_STATE)
     hosts: list[str] = []  # unix:///path and tcp://address:port; empty: unix://<state>/shoal.sock
-    group: str = DEFAULT_GROUP  # owner of the UNIX socket beside root, where the group exists
-    userns_remap: str = ""  # whose subordinate ids containers' users are; empty: they are the machine's
-    selinux_enabled: bool = False  # whether containers get labels, where the kernel has a policy
-    tls_ca: str = ""  # for tcp:// hosts: CA of the clients, certificate and key of the server
+    group: str = DEFAULT_GROUP  # group of the UNIX socket, if it exists
+    userns_remap: str = ""  # user whose subordinate IDs containers use; empty: no remapping
+    selinux_enabled: bool = False  # label containers if the kernel has a policy
+    tls_ca: str = ""  # for tcp:// hosts: the client CA, then the server's certificate and key
     tls_cert: str = ""
     tls_key: str = ""
-    tls_names: list[str] = []  # of this node, in the certificate that the cluster gives its tcp:// hosts
-    dashboard: bool = False  # whether tcp:// hosts have its page
-    oidc_issuer: str = ""  # OpenID Connect provider that knows the cluster's users; empty: none
+    tls_names: list[str] = []  # names in the cluster-issued certificate for tcp:// hosts
+    dashboard: bool = False  # serve the dashboard on tcp:// hosts
+    oidc_issuer: str = ""  # OpenID Connect provider for cluster users; empty: none
     oidc_client: str = "shoal"
-    oidc_secret: str = ""  # a file; empty for a public client
+    oidc_secret: str = ""  # path of the client secret; empty for a public client
     oidc_groups: list[str] = []  # GROUP=ROLE or GROUP=deploy:STACK:STACK (common/groups.py)
     oidc_groups_claim: str = "groups"
     oidc_name_claim: str = "preferred_username"
-    oidc_scopes: list[str] = []  # empty: what the provider has of the usual ones
+    oidc_scopes: list[str] = []  # empty: the standard scopes that the provider supports
     runtime: str = "crun"  # path or name of an OCI runtime
     conmon: str = "conmon"
     cgroup_parent: str = ""
-    default_cgroupns_mode: str = ""  # private or host, for containers that ask for none; empty: private with version 2
+    default_cgroupns_mode: str = ""  # private or host; empty: private on cgroup v2
     default_ipc_mode: str = "private"  # or shareable
     cdi_spec_dirs: list[str] = msgspec.field(default_factory=lambda: ["/etc/cdi", "/var/run/cdi"])
     bridge: str = ""  # name of the default bridge
     address_pools: list[str] = msgspec.field(default_factory=lambda: ["172.16.0.0/12:16", "192.168.0.0/16:20"])
     ipv6_pools: list[str] = msgspec.field(default_factory=lambda: ["fd5a:6f61:6c00::/48:64"])
     dns: list[str] = []
-    host_gateway_ips: list[str] = []  # what "host-gateway" stands for; empty: the network's gateway
+    host_gateway_ips: list[str] = []  # what "host-gateway" resolves to; empty: the network's gateway
     log_driver: str = "json-file"
     log_opts: dict[str, str] = {}
     log_level: str = "info"
     audit_log: str = ""  # FILE, syslog or syslog:ADDRESS; empty: none
-    web_log: str = ""  # a file; empty: none
+    web_log: str = ""  # access log file; empty: none
     wireguard_port: int = 51820  # UDP, for the cluster's encrypted networks
     labels: list[str] = []  # engine labels, key=value
     storage: str = "overlay2"
     layer_format: str = "auto"  # of new image layers: files, erofs (images), auto
-    store: str = "raft"  # log of the cluster's store: raft, memory, etcd://host:port,…
-    store_prefix: str = "/shoal"  # below which this cluster's keys lie in etcd
-    store_ca: str = ""  # for etcd over TLS: its CA, and the certificate and key that it knows this node by
+    store: str = "raft"  # backend of the cluster store: raft, memory or etcd://host:port,…
+    store_prefix: str = "/shoal"  # key prefix in etcd
+    store_ca: str = ""  # for etcd over TLS: its CA, then this node's client certificate and key
     store_cert: str = ""
     store_key: str = ""
     insecure_registries: list[str] = []  # host[:port] or networks
-    registry_mirrors: list[str] = []  # https://host of docker.io, or registry=https://host
+    registry_mirrors: list[str] = []  # https://host for docker.io, or registry=https://host
     registry_certs: Path = Path("/etc/shoal/certs.d")  # HOST:PORT/*.crt, *.cert with *.key
     cache_size: int = 2048  # MiB
     peers_port: int = 7946  # TCP, for the cluster's other nodes
-    managers_reach: str = "tasks"  # of this node's containers: tasks, all
-    registry: list[str] = msgspec.field(
-        default_factory=lambda: ["localhost:5000"]
-    )  # where the cluster's registry listens, or off
-    registry_users: str = ""  # beyond loopback: a file of accounts as htpasswd -B writes it, a certificate and its key
+    managers_reach: str = "tasks"  # containers on this node that managers can access: tasks or all
+    # listen addresses of the cluster's registry, or off
+    registry: list[str] = msgspec.field(default_factory=lambda: ["localhost:5000"])
+    registry_users: str = ""  # for non-loopback access: an htpasswd -B file, then a certificate and key
     registry_cert: str = ""
     registry_key: str = ""
-    registry_caches: list[str] = []  # registries that the own one has pulled through it: NAME or NAME=URL
+    registry_caches: list[str] = []  # upstreams for the pull-through cache: NAME or NAME=URL
     limits: dict[str, int] = {}  # see common/limits.py
-    experimental: bool = False  # what Docker's client asks for before it offers --squash
+    experimental: bool = False  # Docker's client requires this for --squash
     shutdown_timeout: int = 15  # seconds
     replace_managers_after: int = 30  # seconds
 
     @cached_property
     def instance(self) -> str:
-        """Empty for the daemon with the default root, else 6 hex digits that keep several daemons on one machine apart."""
+        """Return six hex digits that distinguish daemons on one machine, or an empty string for the default root."""
         return "" if str(self.root) == DEFAULT_ROOT else hashlib.sha256(str(self.root).encode()).hexdigest()[:6]
 
     @property
@@ -116,17 +116,20 @@ class Settings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", forbid_u
 
     @property
     def cgroup_root(self) -> str:
-        """The cgroup below which new containers of this daemon lie, with a leading slash. Monitoring programs know them by the "docker"."""
+        """Return the absolute parent cgroup of new containers. It contains `docker`, which monitoring tools look for."""
         return self.cgroup_parent or (f"{self.former_cgroup_root}/docker" if self.instance else "/docker")
 
     @property
     def former_cgroup_root(self) -> str:
-        """The same of the last release, whose containers go on there."""
+        """Return the previous release's parent cgroup, in which its containers keep running."""
         return self.cgroup_parent or ("/shoal-" + self.instance if self.instance else "/shoal")
 
     @property
     def cluster_pools(self) -> list[str]:
-        """What a new cluster's overlay networks are cut from; daemons beside the default one begin with a /20 of their own."""
+        """Return the address pools for a new cluster's overlay networks.
+
+        Each additional daemon on a machine starts with a separate /20.
+        """
         if not self.instance:
             return ["10.0.0.0/8"]
         number = int(self.instance[:3], 16) << 4
@@ -134,7 +137,7 @@ class Settings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", forbid_u
 
     @property
     def socket(self) -> Path:
-        """The UNIX socket of the Engine API."""
+        """Return the path of the Engine API's UNIX socket."""
         return next(
             (Path(h.removeprefix("unix://")) for h in self.hosts if h.startswith("unix://")),
             self.state / "shoal.sock",
@@ -142,12 +145,12 @@ class Settings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", forbid_u
 
     @property
     def manager_socket(self) -> Path:
-        """The UNIX socket on which the manager child serves cluster endpoints and worker sessions."""
+        """Return the path of the UNIX socket on which the manager process serves cluster endpoints and worker sessions."""
         return self.state / "manager.sock"
 
 
 def encode(settings: Settings) -> bytes:
-    """As JSON, for the manager child and for `shoald --check`."""
+    """Encode the settings as JSON, for the manager process and `shoald --check`."""
     return msgspec.json.encode(settings, enc_hook=str)
 
 
@@ -156,7 +159,7 @@ def decode(data: bytes) -> Settings:
 
 
 def convert(values: dict[str, Any]) -> Settings:
-    """From a map of encoded names to values or their texts. Raises msgspec.ValidationError."""
+    """Build Settings from kebab-case names and values or their string forms. Raises msgspec.ValidationError."""
     return msgspec.convert(values, Settings, strict=False, dec_hook=_from_text)
 
 

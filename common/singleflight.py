@@ -1,4 +1,4 @@
-"""Work that many wait for at once: one round of it answers all that asked before it began."""
+"""Coalesces concurrent requests for the same work: one run serves every caller that arrived before it started."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 
 
 class Singleflight:
-    """`work` is one round. Rounds follow one another; there are at most as many as callers, and two for any that call at once."""
+    """Runs `work` serially, at most once per caller. Callers that arrive together cause at most two runs."""
 
     def __init__(self, work: Callable[[], Awaitable[None]]) -> None:
         self._work = work
@@ -15,7 +15,7 @@ class Singleflight:
         self._last_started = self._last_finished = 0
 
     async def join(self) -> None:
-        """Return once a round that began after this call has ended."""
+        """Return once a run that started after this call has finished."""
         number = self._last_started + 1
         async with self._lock:
             if self._last_finished < number:

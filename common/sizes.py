@@ -1,4 +1,4 @@
-"""Numbers of bytes in words, as Docker's users are used to read them."""
+"""Formats byte counts as Docker does."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ _BINARY = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 
 
 def format_size(count: float, digits: int = 4) -> str:
-    """Powers of 1000, as disk space is shown: 1234567 → "1.235MB"."""
+    """Format with powers of 1000, as for disk space: 1234567 → 1.235MB."""
     return _format_scaled(count, 1000, _DECIMAL, digits)
 
 
 def format_binary_size(count: float, digits: int = 4) -> str:
-    """Powers of 1024, as memory is shown: 1073741824 → "1GiB"."""
+    """Format with powers of 1024, as for memory: 1073741824 → 1GiB."""
     return _format_scaled(count, 1024, _BINARY, digits)
 
 

@@ -1,4 +1,4 @@
-"""Reading a container's stats, in Docker's shape."""
+"""Extracts usage figures from container stats in Docker's format."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ if TYPE_CHECKING:
 
 
 def memory_working_set(memory: Mapping[str, Any]) -> int:
-    """Of `memory_stats`, without the page cache that can be dropped: total_inactive_file of cgroup v1, inactive_file of v2."""
+    """Return the usage in `memory_stats` minus reclaimable page cache (total_inactive_file on cgroup v1, inactive_file on v2)."""
     whole, detail = memory.get("usage") or 0, memory.get("stats") or {}
     cache = detail.get("total_inactive_file", detail.get("inactive_file", 0))
     return int(whole - cache if cache < whole else whole)
 
 
 def block_io_bytes(stats: Mapping[str, Any]) -> tuple[int, int]:
-    """Bytes that were read from disks, and written to them."""
+    """Return the bytes read from and written to block devices."""
     totals = {"read": 0, "write": 0}
     for entry in (stats.get("blkio_stats") or {}).get("io_service_bytes_recursive") or []:
         kind = str(entry.get("op", "")).lower()

@@ -1,4 +1,4 @@
-"""Where the cluster's store is kept, as a user writes it: raft, memory, or etcd://HOST:PORT,…"""
+"""Validates the address of the cluster store: raft, memory or etcd://HOST:PORT,…"""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _KEY_PREFIX = re.compile(r"/[A-Za-z0-9._-]+(/[A-Za-z0-9._-]+)*")
 
 
 def check_store(store: str, prefix: str) -> None:
-    """Raises InvalidArgument with what is wrong and what it should look like."""
+    """Raise InvalidArgument if the store address or the etcd key prefix is invalid."""
     if store in ("raft", "memory"):
         return
     if not store.startswith(ETCD_SCHEME):
@@ -24,7 +24,7 @@ def check_store(store: str, prefix: str) -> None:
 
 
 def etcd_urls(store: str, *, tls: bool = False) -> list[str]:
-    """The URLs of all members that an etcd:// address names. Raises InvalidArgument."""
+    """Return the URL of each member in an etcd:// address. Raises InvalidArgument."""
     if "@" in store:
         raise InvalidArgument(
             "etcd's address must have no account: etcd's users do not work through its gateway. Give this node a certificate "

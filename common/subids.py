@@ -1,4 +1,4 @@
-"""`--userns-remap`: which users of the machine the users of containers are, by /etc/subuid and /etc/subgid as Docker reads them."""
+"""Resolves `--userns-remap` to subordinate ID ranges, reading /etc/subuid and /etc/subgid as Docker does."""
 
 from __future__ import annotations
 
@@ -10,22 +10,22 @@ from typing import NamedTuple
 from common.errors import InvalidArgument
 
 DEFAULT, DOCKER_REMAP_USER = "default", "dockremap"
-SUBID_COUNT = 1 << 16  # ids that a container has: 0 to 65535
-FALLBACK_SUBID = 0x70000000  # from here on nobody gives ids to users, services or other containers
+SUBID_COUNT = 1 << 16  # a container has the IDs 0 to 65535
+FALLBACK_SUBID = 0x70000000  # start of a range not assigned to users, services or other containers
 _FILES = Path("/etc/subuid"), Path("/etc/subgid")
 
 
 class Subids(NamedTuple):
-    """Root of a container is the machine's user `uid` and group `gid`, and so on for `COUNT` ids."""
+    """Maps a container's root to the host's `uid` and `gid`, which start ranges of `SUBID_COUNT` IDs."""
 
     uid: int
     gid: int
 
 
 def resolve_subids(setting: str, files: tuple[Path, Path] = _FILES) -> Subids | None:
-    """None where containers share the machine's users. USER, USER:GROUP, by name or number, or "default". Raises InvalidArgument.
+    """Resolve USER or USER:GROUP (by name or number) or `default`. Return None if remapping is off. Raises InvalidArgument.
 
-    For "default" the user `dockremap` counts where it has ids, else a range that nobody uses.
+    `default` uses the ranges of the user `dockremap` if it has any, and otherwise an unassigned range.
     """
     if not setting:
         return None
@@ -43,7 +43,7 @@ def resolve_subids(setting: str, files: tuple[Path, Path] = _FILES) -> Subids | 
 
 
 def _aliases(text: str, by_name: object, by_number: object) -> set[str]:
-    """The ways in which the files may call somebody."""
+    """Return the name and number by which the files may refer to a user or group."""
     try:
         found = by_number(int(text)) if text.isdecimal() else by_name(text)  # type: ignore[operator]
     except KeyError:
@@ -52,7 +52,7 @@ def _aliases(text: str, by_name: object, by_number: object) -> set[str]:
 
 
 def _first_range_start(file: Path, names: set[str]) -> int | None:
-    """Where the first range of theirs begins that is long enough."""
+    """Return the start of the first sufficiently large range for any of `names`."""
     lines = file.read_text().splitlines() if file.exists() else []
     for line in lines:
         name, _, numbers = line.partition(":")

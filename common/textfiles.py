@@ -1,7 +1,7 @@
-"""Text files that users write, from bytes to text: the one reader of stack files, settings, accounts, variables, labels and patterns.
+"""Decodes all user-written text files: compose files, settings, credentials, variables, labels and patterns.
 
-Editors and shells save them with a byte-order mark, in UTF-16 (PowerShell's `>`), with the line ends of Windows. All of that is read. An
-old code page is not guessed at, because a guess turns one name into another: the sentence says which line to look at.
+Byte order marks, UTF-16 (as written by PowerShell's `>`) and Windows line endings are accepted. Legacy code pages are not
+guessed, because a wrong guess would silently change names. The error names the offending line instead.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import os
 
 from common.limits import MAX_USER_FILE_SIZE
 
-_BYTE_ORDER_MARKS = (  # UTF-32 goes first: its little-endian mark begins like that of UTF-16
+_BYTE_ORDER_MARKS = (  # UTF-32 first: its little-endian BOM starts with that of UTF-16
     (codecs.BOM_UTF32_LE, "utf-32-le"),
     (codecs.BOM_UTF32_BE, "utf-32-be"),
     (codecs.BOM_UTF8, "utf-8"),
@@ -21,13 +21,13 @@ _BYTE_ORDER_MARKS = (  # UTF-32 goes first: its little-endian mark begins like t
 
 
 def read_text(path: str | os.PathLike[str]) -> str:
-    """A file's text, its lines ended by "\\n". Raises OSError, and ValueError with what is wrong and where."""
+    """Read a file and normalize its line endings. Raises OSError, or ValueError if it is not valid text."""
     with open(path, "rb") as file:
         return decode_text(file.read(MAX_USER_FILE_SIZE + 1))
 
 
 def decode_text(data: bytes, errors: str = "strict") -> str:
-    """The same for bytes. `errors` as in bytes.decode, for files whose bytes mean something whatever they spell: names of files."""
+    """Decode bytes like `read_text`. `errors` is as in bytes.decode, for content such as file names that may be arbitrary bytes."""
     if len(data) > MAX_USER_FILE_SIZE:
         raise ValueError(f"it is larger than {MAX_USER_FILE_SIZE >> 20} MiB, the most that is read")
     mark, encoding = next(
@@ -45,13 +45,13 @@ def decode_text(data: bytes, errors: str = "strict") -> str:
 
 
 def settings_lines(text: str) -> list[tuple[int, str]]:
-    """(number, line) of a file with one setting a line, without empty ones and #-comments."""
+    """Return the number and text of each line that is not blank or a comment."""
     lines = ((number, line.lstrip()) for number, line in enumerate(text.split("\n"), 1))
     return [(number, line) for number, line in lines if line and not line.startswith("#")]
 
 
 def _guess_encoding(data: bytes) -> str:
-    """UTF-16 without its mark shows by the zero beside the first letter."""
+    """Guess the encoding of data without a BOM. UTF-16 has a zero byte in its first character."""
     if len(data) >= 2 and bool(data[0]) != bool(data[1]):
         return "utf-16-le" if data[0] else "utf-16-be"
     return "utf-8"

@@ -1,7 +1,7 @@
-"""What a browser's page shows of who it is: its user's token by a header; where it can send none, as for a web socket, a ticket.
+"""Authenticates browser requests by a bearer token, or by a ticket if headers cannot be set, as for WebSockets.
 
-A ticket is good once, for a short time, and for the address that it was made for, whose last parameter it is: whoever reads it in a
-log comes too late.
+A ticket is the last query parameter of a URL. It is single-use, short-lived and bound to that URL, so one that appears in a log
+is useless.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ import secrets
 
 from aiohttp import web
 
-TICKETS_PATH = "/shoal/v1/tickets/{key}"  # from a node's daemon to its manager, and from there to the leader
+TICKETS_PATH = "/shoal/v1/tickets/{key}"  # a daemon calls its manager, which forwards to the leader
 TICKET_LIFETIME = 30.0  # seconds
 
 
 class TicketStore:
-    """Whose they are, by their keys."""
+    """Maps the keys of unexpired tickets to their holders."""
 
     def __init__(self) -> None:
         self._holders: dict[str, bytes] = {}
@@ -27,24 +27,24 @@ class TicketStore:
         asyncio.get_running_loop().call_later(TICKET_LIFETIME, self._holders.pop, key, None)
 
     def redeem(self, key: str) -> bytes:
-        """The holder, once; b"" where there is none (any more)."""
+        """Consume a ticket and return its holder, or empty bytes if it is unknown, used or expired."""
         return self._holders.pop(key, b"")
 
 
 def new_ticket(address: str) -> tuple[str, str]:
-    """A ticket for the address (path and query), and its key."""
+    """Return a new ticket for the URL (path and query), and its key."""
     ticket = secrets.token_urlsafe(32)
     return ticket, _key(ticket, address)
 
 
 def request_ticket_key(request: web.Request) -> str:
-    """The key of the ticket that the request comes with, "" without one."""
+    """Return the key of the request's ticket, or an empty string."""
     address, found, ticket = request.raw_path.rpartition("ticket=")
     return _key(ticket, address[:-1]) if found and request.method == "GET" else ""
 
 
 def bearer_token(request: web.Request) -> str:
-    """The token that the request comes with, "" without one."""
+    """Return the request's bearer token, or an empty string."""
     kind, _, token = request.headers.get("Authorization", "").partition(" ")
     return token.strip() if kind.lower() == "bearer" and token.isascii() else ""
 

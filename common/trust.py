@@ -1,7 +1,7 @@
-"""Which certificates are good for other people's servers: those that Docker and curl take.
+"""Creates TLS contexts for external servers that accept the same certificates as Docker and curl.
 
-Python has refused some since 3.13, among them most private CAs that people make by `openssl req -x509`, for want of extensions that
-nobody else asks for; and before 3.13 it wanted each chain to end at a root, even where its issuer is trusted.
+Since 3.13, Python rejects certificates that lack extensions which other clients do not require, including most private CAs made
+with `openssl req -x509`. Before 3.13, it required every chain to reach a root even if an intermediate was trusted.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from pathlib import Path
 
 
 def create_client_context(authorities: Path | str | None = None) -> ssl.SSLContext:
-    """For a client. It trusts the CAs in the file `authorities`, or those of the system. Raises OSError, ssl.SSLError."""
+    """Create a client context that trusts the CAs in the file `authorities`, or the system's. Raises OSError or ssl.SSLError."""
     made = ssl.create_default_context(cafile=authorities or None)
     made.verify_flags = made.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
     return made
@@ -20,5 +20,5 @@ def create_client_context(authorities: Path | str | None = None) -> ssl.SSLConte
 
 @cache
 def system_client_context() -> ssl.SSLContext:
-    """The one that trusts the system's CAs, read once."""
+    """Return a cached client context that trusts the system's CAs."""
     return create_client_context()

@@ -1,6 +1,6 @@
-"""Closes idle connections from clients without a certificate, so that they cannot fill the port.
+"""Limits connections from clients without a certificate, so that they cannot exhaust the server.
 
-Everybody who reaches the port can open them. One that has brought no request in time is cut, and each is closed after its answer.
+Any client that reaches the port can open one. It is aborted if no request arrives in time, and closed after the first response.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from common.errors import InvalidArgument, TooLarge
 from common.identity.tls import peer_from_request
 
 UNAUTHENTICATED_TIMEOUT = 10.0  # seconds
-MAX_UNAUTHENTICATED_BODY = 1 << 16  # bytes that somebody may send who has not shown who he is
+MAX_UNAUTHENTICATED_BODY = 1 << 16  # bytes
 
-_active_transports: WeakSet[asyncio.Transport] = WeakSet()  # those that brought a request
+_active_transports: WeakSet[asyncio.Transport] = WeakSet()  # connections that have sent a request
 
 
 @asynccontextmanager
 async def serve_tls(runner: web.AppRunner, at: socket, tls: ssl.SSLContext) -> AsyncIterator[None]:
-    """Serve what `runner` does, with the middleware `close_after_answer` or `keep_open`, on a socket for as long as the block lasts."""
+    """Serve `runner` over TLS during the block. Its application must use the `close_after_response` or `keep_open` middleware."""
     server = runner.server
     assert server is not None
 
@@ -47,7 +47,7 @@ async def serve_tls(runner: web.AppRunner, at: socket, tls: ssl.SSLContext) -> A
 
 @web.middleware
 async def close_after_response(request: web.Request, handler: http.Handler) -> web.StreamResponse:
-    """Where the client has no certificate. To be an application's first: what comes after it answers errors, too."""
+    """Close the connection after the response if the client has no certificate. Install it first, so that it covers error responses."""
     if request.transport is None or peer_from_request(request) is not None:
         return await handler(request)
     _active_transports.add(request.transport)
@@ -58,20 +58,20 @@ async def close_after_response(request: web.Request, handler: http.Handler) -> w
 
 @web.middleware
 async def keep_open(request: web.Request, handler: http.Handler) -> web.StreamResponse:
-    """Where people show who they are in another way than by a certificate, to be the next after what checks that."""
+    """Exempt the connection from the timeout. Install it right after a middleware that authenticates clients without a certificate."""
     if request.transport is not None:
         _active_transports.add(request.transport)
     return await handler(request)
 
 
 def check_body_size(request: web.Request) -> None:
-    """Raises TooLarge."""
+    """Raise TooLarge if the body is too large or its length is unknown."""
     if request.body_exists and (request.content_length is None or request.content_length > MAX_UNAUTHENTICATED_BODY):
         raise TooLarge(f"a body of at most {MAX_UNAUTHENTICATED_BODY} bytes, with its length, is needed here")
 
 
 async def read_with_timeout(request: web.Request) -> None:
-    """Have the body of an unauthenticated request, which must not take its time. Raises InvalidArgument."""
+    """Read the body of an unauthenticated request. Raises InvalidArgument on timeout."""
     try:
         async with asyncio.timeout(UNAUTHENTICATED_TIMEOUT):
             await request.read()
@@ -80,7 +80,7 @@ async def read_with_timeout(request: web.Request) -> None:
 
 
 def _abort_if_idle(connection: web.RequestHandler, last: float) -> None:
-    """`last`: when its handshake is over in any case; until then there may be no transport yet."""
+    """Abort an idle unauthenticated connection. Until the handshake deadline `last`, it may not have a transport yet."""
     transport, loop = connection.transport, asyncio.get_running_loop()
     if transport is None and loop.time() < last:
         loop.call_later(UNAUTHENTICATED_TIMEOUT, _abort_if_idle, connection, last)

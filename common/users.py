@@ -1,4 +1,7 @@
-"""Manager → its own node: the cluster's users, all at first and then as they change, by lines of JSON over the UNIX socket."""
+"""Defines the user and sign-in requests between a node and its own manager.
+
+The manager streams the cluster's users as JSON lines over its UNIX socket: first a full list, then changes.
+"""
 
 from __future__ import annotations
 
@@ -7,18 +10,18 @@ import hashlib
 import msgspec
 
 USERS_PATH = "/shoal/v1/users"
-USERS_SYNC_PATH = "/shoal/v1/users/current"  # answers once this manager knows what all others acknowledged before
-CREDENTIAL_USE_PATH = "/shoal/v1/users/used"  # from the node: what its users have shown
-DASHBOARD_TOKEN_PATH = "/shoal/v1/users/page"  # a token for the dashboard's page, and the end of it
-PROVIDER_PATH = "/shoal/v1/users/provider"  # where people sign in, and what they bring back from there
-SERVER_CERTIFICATE_PATH = "/shoal/v1/users/server"  # a certificate for the node's API, by which its users know it
-USER_OU, SERVER_OU = "user", "api"  # what these certificates say where a node's says its role: so neither is one
-USE_REPORT_INTERVAL = 600.0  # seconds between two uses of the same that managers are told of
-_TOKEN_PREFIX = "shoal_"  # by which programs that look for leaked secrets know a token
+USERS_SYNC_PATH = "/shoal/v1/users/current"  # returns once this manager has all previously acknowledged writes
+CREDENTIAL_USE_PATH = "/shoal/v1/users/used"  # the node reports used credentials
+DASHBOARD_TOKEN_PATH = "/shoal/v1/users/page"  # creates and revokes dashboard tokens
+PROVIDER_PATH = "/shoal/v1/users/provider"  # returns the OIDC provider, and completes a sign-in
+SERVER_CERTIFICATE_PATH = "/shoal/v1/users/server"  # issues the server certificate for the node's API
+USER_OU, SERVER_OU = "user", "api"  # OUs that are not node roles, so these cannot pass as nodes
+USE_REPORT_INTERVAL = 600.0  # minimum seconds between reports for one credential
+_TOKEN_PREFIX = "shoal_"  # lets secret scanners recognize leaked tokens
 
 
 class CredentialDigest(msgspec.Struct, frozen=True, array_like=True):
-    """A token or a certificate, by its SHA-256. `until`, and when managers `noted` a use last, are Unix seconds."""
+    """Identifies a token or certificate by its SHA-256. `until` (expiry) and `noted` (last recorded use) are Unix seconds."""
 
     digest: bytes
     until: float
@@ -26,7 +29,7 @@ class CredentialDigest(msgspec.Struct, frozen=True, array_like=True):
 
 
 class UserRecord(msgspec.Struct, frozen=True, omit_defaults=True):
-    """`shown`: everything by which the user signs in."""
+    """Holds what a node needs to authenticate a user. `shown` lists the user's credentials."""
 
     id: str
     name: str
@@ -36,7 +39,7 @@ class UserRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class UsersUpdate(msgspec.Struct, frozen=True, omit_defaults=True):
-    """`all`: there are no others than those in `users`. `gone`: ids."""
+    """Holds changed `users` and the IDs of deleted ones (`gone`). With `all`, `users` is the complete list."""
 
     all: bool = False
     users: list[UserRecord] = []
@@ -44,35 +47,38 @@ class UsersUpdate(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class CredentialUseReport(msgspec.Struct, frozen=True):
-    """Digests of what was shown, by users' ids."""
+    """Reports the digests of used credentials, by user ID."""
 
     shown: dict[str, list[bytes]]
 
 
 class DashboardTokenRequest(msgspec.Struct, frozen=True):
-    """`digest`: of the token that the user has shown."""
+    """Identifies a user and, by its `digest`, the token that the user presented to the dashboard."""
 
     user: str
     digest: bytes
 
 
 class DashboardToken(msgspec.Struct, frozen=True):
-    """ "" where the page goes on with the token that it has."""
+    """Holds a dashboard token, or an empty string if the dashboard should keep its current one."""
 
     token: str = ""
 
 
 class ProviderInfo(msgspec.Struct, frozen=True):
-    """`address`: of the provider's page, without what is of one sign-in alone; "" where there is no provider. `name`: its host's."""
+    """Describes the OIDC provider.
+
+    `address` is its authorization URL without per-request parameters, or empty if none. `name` is its host.
+    """
 
     address: str = ""
     name: str = ""
 
 
 class SignInRequest(msgspec.Struct, frozen=True):
-    """What a browser or `shoal login` began (RFC 7636, OpenID Connect Core 3.1), and the `code` that the provider answered.
+    """Completes an authorization code flow (RFC 7636, OpenID Connect Core 3.1) started by a browser or `shoal login`.
 
-    `csr`: PEM, for a certificate instead of a token.
+    A PEM `csr` requests a certificate instead of a token.
     """
 
     code: str
@@ -83,7 +89,7 @@ class SignInRequest(msgspec.Struct, frozen=True):
 
 
 class SignInResponse(msgspec.Struct, frozen=True):
-    """`certificate` has its intermediates with it. PEM."""
+    """Holds the new token or PEM certificate, which includes its intermediates."""
 
     name: str
     token: str = ""
@@ -91,7 +97,7 @@ class SignInResponse(msgspec.Struct, frozen=True):
 
 
 class ServerCertificateRequest(msgspec.Struct, frozen=True):
-    """`csr`: PEM. `names`: addresses and host names."""
+    """Requests a server certificate for a PEM `csr`. `names` are IP addresses and hostnames."""
 
     csr: str
     names: list[str]
@@ -104,10 +110,10 @@ def new_token() -> str:
 
 
 def is_token(text: str) -> bool:
-    """Whether it looks like one."""
+    """Return whether `text` has the prefix of a user token."""
     return text.startswith(_TOKEN_PREFIX)
 
 
 def credential_digest(shown: bytes) -> bytes:
-    """By which a token's text, or a certificate's DER, is known."""
+    """Return the digest that identifies a token's text or a certificate's DER."""
     return hashlib.sha256(shown).digest()

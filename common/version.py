@@ -1,5 +1,5 @@
-"""The version of this package, as client and daemon report it."""
+"""Defines the versions that the client and the daemon report."""
 
 VERSION = "0.2.0.dev0"
-ENGINE_VERSION = "29.7.0"  # the Docker Engine whose API this is; clients look at it
-NODE_VERSION = f"{ENGINE_VERSION}+shoal.{VERSION}"  # as nodes tell it to managers
+ENGINE_VERSION = "29.7.0"  # the Docker Engine version whose API is implemented; clients check it
+NODE_VERSION = f"{ENGINE_VERSION}+shoal.{VERSION}"  # reported by nodes to managers

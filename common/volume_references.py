@@ -1,4 +1,4 @@
-"""The request with which a node asks a manager which of its volumes services still reference."""
+"""Defines the request with which a node finds out which of its volumes services still reference."""
 
 from __future__ import annotations
 
@@ -16,6 +16,6 @@ class VolumeCandidate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
 
 
 class ReferenceQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """The response is a JSON list with the names of the referenced volumes."""
+    """Lists volumes to check. The response is a JSON list of the names that are still referenced."""
 
     volumes: list[VolumeCandidate]

@@ -1,10 +1,10 @@
-"""What users want of a volume's data, as labels of the mounts that use it: so Docker's clients can say it, too.
+"""Parses a volume's replication and backup settings from the labels of its mounts, which Docker's clients can set too.
 
     shoal.copies=2   shoal.after=60s   shoal.pause=off   shoal.before=COMMAND   shoal.behind=COMMAND   shoal.anew=on
     shoal.backup="offsite every=6h daily=7"   (common/notation/backups.py)
 
-The keys below `x-shoal` of a compose file's volume are the same names, but for `anew`: that is `empty: allowed` beside `after`. These
-labels are no part of the volume that a node makes.
+The keys under a compose volume's `x-shoal` have the same names, except that `anew` is written as `empty: allowed` together with
+`after`. These labels are not applied to the volume that a node creates.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ from common.notation.units import parse_duration
 
 LABEL_PREFIX = "shoal."
 SLOT_TEMPLATE = re.compile(r"\{\{\s*\.Task\.Slot\s*\}\}")  # in a volume's name
-MAX_VOLUME_REPLICAS = 7  # copies: more cost time and bring nothing
-MIN_FAILOVER_AFTER = 15 * 10**9  # ns: within less, nodes cannot agree on who writes
+MAX_VOLUME_REPLICAS = 7  # more replicas cost time without benefit
+MIN_FAILOVER_AFTER = 15 * 10**9  # nanoseconds; nodes need this long to fence the writer
 
 
 def placement_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    """Those of the labels that are meant here."""
+    """Return only the labels that this module parses."""
     return {name: value for name, value in labels.items() if name in PLACEMENT_LABELS}
 
 
 def parse_placement_spec(name: str, labels: Mapping[str, str]) -> VolumeHomeSpec:
-    """What the labels say of the volume. Raises ValueError."""
+    """Build a volume's spec from its labels. Raises ValueError."""
     found = {key: _parse_label(key, labels[label]) for key in _PARSERS if (label := f"{LABEL_PREFIX}{key}") in labels}
     return VolumeHomeSpec(name=name, **found)
 

@@ -1,4 +1,4 @@
-"""Connections between nodes over which nothing may come for long, as a log that is followed: they end soon after the other host is gone."""
+"""Detects dead peers quickly on connections between nodes that can be idle for long periods, such as log streams."""
 
 from __future__ import annotations
 
@@ -7,13 +7,14 @@ import struct
 from contextlib import suppress
 from typing import Any
 
+# idle seconds, seconds between probes, probe count
 KEEPALIVE_SETTINGS = (
     2,
     1,
     3,
-)  # seconds until a silent host is asked whether it is there, between questions, and how many
+)
 
-MAX_RETRANSMITS = 5  # packets, each sent after twice the time: some seconds
+MAX_RETRANSMITS = 5  # with exponential backoff, a few seconds in total
 
 
 def enable_keepalive(connection: socket.socket) -> None:
@@ -25,27 +26,27 @@ def enable_keepalive(connection: socket.socket) -> None:
 
 
 def keepalive_socket(info: tuple[Any, ...]) -> socket.socket:
-    """For aiohttp's connectors."""
+    """Create a socket with keepalive enabled. Use as an aiohttp socket factory."""
     made = socket.socket(*info[:3])
     enable_keepalive(made)
     return made
 
 
 def is_peer_unresponsive(connection: socket.socket) -> bool:
-    """Whether the other host has left several packets in a row without an answer: the kernel would go on for a quarter of an hour.
+    """Return whether several consecutive packets have gone unacknowledged.
 
-    While something is to be sent, nobody asks a silent host whether it is there.
+    Keepalive probes are not sent while data is pending, and the kernel would keep retransmitting for about 15 minutes.
     """
     try:
         info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 4)
-    except OSError:  # it is closed, or on this machine
+    except OSError:  # closed, or not a TCP socket
         return False
     _, _, retransmits, probes = info
     return max(retransmits, probes) >= MAX_RETRANSMITS
 
 
 def reset_on_close(connection: socket.socket | None) -> None:
-    """For one of which all that counts was read: the other side hears of its end at once, even where it takes nothing more."""
+    """Make close() send a reset, so that the peer notices immediately even if it has stopped reading. Unread data is discarded."""
     if connection is not None:
-        with suppress(OSError):  # it is closed already
+        with suppress(OSError):  # already closed
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))

@@ -1,4 +1,4 @@
-"""Ways and circles among what names one another, as services by `depends_on`."""
+"""Finds paths and cycles in directed graphs, such as the dependencies between services."""
 
 from __future__ import annotations
 
@@ -9,8 +9,11 @@ Graph = Mapping[str, Collection[str]]
 
 
 def shortest_path(starts: Iterable[str], end: str, after: Callable[[str], Iterable[str]], most: int) -> list[str]:
-    """The shortest way from one of `starts` to `end`, both included; empty where there is none, or where `most` names do not show it."""
-    reached: dict[str, str | None] = dict.fromkeys(starts)  # from where
+    """Return the shortest path from one of `starts` to `end`, inclusive. `after` returns a vertex's successors.
+
+    Return [] if there is no path, or if none is found within `most` vertices.
+    """
+    reached: dict[str, str | None] = dict.fromkeys(starts)  # vertex → predecessor
     waiting = deque(reached)
     while waiting and len(reached) <= most:
         name = waiting.popleft()
@@ -32,7 +35,7 @@ def _trace_path(end: str, reached: Mapping[str, str | None]) -> list[str]:
 
 
 def strong_components(graph: Graph) -> dict[str, str]:
-    """Each name → one that stands for all that it leads to and that lead to it (Kosaraju's algorithm)."""
+    """Map each vertex to a representative of its strongly connected component (Kosaraju's algorithm)."""
     seen: set[str] = set()
     order = [name for start in graph if start not in seen for name in _postorder(start, graph, seen)]
     backwards: dict[str, list[str]] = {name: [] for name in order}
@@ -46,7 +49,7 @@ def strong_components(graph: Graph) -> dict[str, str]:
 
 
 def _postorder(start: str, graph: Graph, seen: set[str]) -> list[str]:
-    """What `start` leads to past nothing that was `seen`, each behind what it leads to itself."""
+    """Return the vertices reachable from `start` in post-order, skipping and updating `seen`."""
     seen.add(start)
     found, way = [], [(start, iter(graph.get(start, ())))]
     while way:

@@ -1,4 +1,4 @@
-"""The web addresses of a service: those of its spec, those of its labels, and the one that it has on its own machine."""
+"""Computes a service's routes from its spec and labels, plus the automatic .localhost route."""
 
 from __future__ import annotations
 
@@ -16,14 +16,15 @@ from common.notation.web import WEB_LABEL, normalize_hostname, parse_route_label
 if TYPE_CHECKING:
     from common.traefik.labels import TraefikRoutes
 
+# private TLDs, for which public CAs issue no certificates
 PRIVATE_TLDS = (
     "localhost",
     "internal",
-)  # what ends so is known to nodes and their neighbours alone: no authority certifies it
-CLUSTER_PROBE_PATH = (
-    "/.well-known/acme-challenge/shoal"  # by HTTP: what stands before the nodes lets it through as it does proofs
 )
-_NON_HTTP_PORTS = {  # ports of well-known programs that speak something else than HTTP
+CLUSTER_PROBE_PATH = (
+    "/.well-known/acme-challenge/shoal"  # front proxies pass this HTTP path through, like ACME challenges
+)
+_NON_HTTP_PORTS = {  # well-known ports of other protocols
     *(21, 22, 23, 25, 53, 110, 143, 389, 445, 465, 587, 636, 993, 995, 1433, 1521, 1883, 2049, 2181, 3306, 3389, 4222, 5432, 5672, 5900),
     *(6379, 6432, 6667, 8883, 9042, 9092, 11211, 27017, 33060, 50051),
 }  # fmt: skip
@@ -34,7 +35,7 @@ def all_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
 
 
 def explicit_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
-    """Those that somebody chose. Labels that make no sense give none: `labelled` says why, and they are refused where they are new."""
+    """Return the explicitly configured routes. Invalid labels yield none here; they are rejected when they are first set."""
     found = tuple(spec.web)
     if WEB_LABEL in spec.labels:
         with suppress(ValueError):
@@ -58,13 +59,13 @@ def normalize_routes(routes: Iterable[WebRoute]) -> Iterator[WebRoute]:
 
 
 def label_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
-    """Raises ValueError."""
+    """Return the routes from `shoal.web` labels. Raises ValueError."""
     return _parse_labels(frozenset((name, text) for name, text in spec.labels.items() if name.startswith(WEB_LABEL)))
 
 
 def traefik_routes(spec: ServiceSpec) -> TraefikRoutes:
-    """What Traefik's labels of the service and its containers say, whether or not they count."""
-    from common.traefik.labels import TraefikRoutes, translate_labels  # most clusters have none
+    """Translate the Traefik labels of the service and its containers, even if Traefik support is disabled."""
+    from common.traefik.labels import TraefikRoutes, translate_labels  # most clusters never need it
 
     container = spec.task_template.container_spec
     labels = {**(container.labels if container else {}), **spec.labels}
@@ -84,7 +85,7 @@ def _parse_labels(labels: frozenset[tuple[str, str]]) -> tuple[WebRoute, ...]:
 
 
 def _localhost_route(spec: ServiceSpec) -> Iterator[WebRoute]:
-    """What `shoal up` deploys is at https://SERVICE.STACK.localhost, by the one port that it publishes."""
+    """Yield https://SERVICE.STACK.localhost for a service from `shoal up` that publishes exactly one likely HTTP port."""
     stack, endpoint = spec.labels.get(STACK_LABEL, ""), spec.endpoint_spec
     if COMPOSE_MODE_LABEL not in spec.labels or not stack or endpoint is None:
         return
@@ -96,7 +97,7 @@ def _localhost_route(spec: ServiceSpec) -> Iterator[WebRoute]:
 
 
 def route_file_ids(spec: ServiceSpec) -> Iterator[str]:
-    """Ids of the secrets and configs that the addresses of a stored service name."""
+    """Yield the IDs of the secrets and configs that a stored service's routes reference."""
     for address in spec.web:
         yield from filter(None, (address.certificate, address.accounts, *address.errors.values()))
 
@@ -106,16 +107,16 @@ def is_private_hostname(host: str) -> bool:
 
 
 def needs_acme_certificate(address: WebRoute) -> bool:
-    """Whether the cluster's authority is to certify it."""
+    """Return whether the route needs a certificate from the cluster's ACME CA."""
     return address.tls in ("", "both") and not address.certificate and not is_private_hostname(address.host)
 
 
 def acme_hostnames(found: Iterable[WebRoute]) -> list[str]:
-    """The names that the authority is to certify, and may ask nodes to prove."""
+    """Return the hostnames that need ACME certificates, and for which nodes may receive challenges."""
     hosts = (host for address in found if needs_acme_certificate(address) for host in (address.host, *address.also))
     return sorted({host for host in hosts if not is_private_hostname(host)})
 
 
 def covers_hostname(certified: Collection[str], name: str) -> bool:
-    """Whether a certificate for these names is good for this one: by itself, or by a * in place of its first label."""
+    """Return whether a certificate for the names in `certified` is valid for `name`, directly or by wildcard."""
     return name in certified or f"*.{name.partition('.')[2]}" in certified

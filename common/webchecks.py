@@ -1,4 +1,4 @@
-"""Whether the settings of one web address make sense by themselves, wherever it comes from."""
+"""Validates a single route in isolation, regardless of where it was defined."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _ERROR_PAGE_STATUSES = (
 
 
 def check_route(address: WebRoute) -> None:
-    """Raises InvalidArgument."""
+    """Raise InvalidArgument if the route is invalid."""
     what = f"invalid web address {address.host_path!r}"
     try:
         if parse_route(address.host_path).get("Host") != address.host:
@@ -69,7 +69,10 @@ def check_route(address: WebRoute) -> None:
 
 
 def _check_ip_host(name: str, address: WebRoute) -> None:
-    """What ends in a number is an IP address to browsers. They do not say it when they ask for a certificate. Raises ValueError."""
+    """Raise ValueError if a name that ends in a number is not an IP address or uses TLS.
+
+    Browsers treat such names as IP addresses and send no SNI for them.
+    """
     if name.rpartition(".")[2].isdigit():
         ip_address(name)
         if address.tls != TLS_OFF:

@@ -1,4 +1,4 @@
-"""Requests that a web page makes a browser send: a port that trusts whoever can reach it must not take them for its user's."""
+"""Protects against CSRF and DNS rebinding, so that requests triggered by a web page are not treated as the user's own."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from aiohttp import web
 from common import http
 from common.errors import Forbidden
 
-_CROSS_ORIGIN_SITES = frozenset({"cross-site", "same-site"})  # browsers' word on what made them ask
+_CROSS_ORIGIN_SITES = frozenset({"cross-site", "same-site"})  # Sec-Fetch-Site values
 
 
 def check_origin(headers: Mapping[str, str]) -> None:
-    """Raises Forbidden where a page of another site asks. Programs that are no browsers name no origin."""
+    """Raise Forbidden for a request from another origin. Clients other than browsers send no Origin and are allowed."""
     origin, host = headers.get("Origin"), headers.get("Host", "")
     foreign = origin is not None and urlsplit(origin).netloc.lower() != host.lower()
     if foreign or headers.get("Sec-Fetch-Site") in _CROSS_ORIGIN_SITES:
@@ -23,7 +23,7 @@ def check_origin(headers: Mapping[str, str]) -> None:
 
 
 def check_host(headers: Mapping[str, str]) -> None:
-    """Raises Forbidden where a port on loopback is asked by a name that somebody else may have given it."""
+    """Raise Forbidden if the Host header is not a loopback name, which indicates DNS rebinding."""
     host = headers.get("Host")
     if host is not None and not is_loopback(host):
         raise Forbidden(f"{host!r} is not an address of this machine's loopback: use localhost, 127.0.0.1 or [::1]")
@@ -31,7 +31,7 @@ def check_host(headers: Mapping[str, str]) -> None:
 
 @web.middleware
 async def loopback_only(request: web.Request, handler: http.Handler) -> web.StreamResponse:
-    """For a port on loopback that asks for no account."""
+    """Check the Host and Origin of requests to an unauthenticated loopback port."""
     check_host(request.headers)
     check_origin(request.headers)
     return await handler(request)
@@ -39,14 +39,14 @@ async def loopback_only(request: web.Request, handler: http.Handler) -> web.Stre
 
 @web.middleware
 async def reject_cross_origin(request: web.Request, handler: http.Handler) -> web.StreamResponse:
-    """For a port whose clients have certificates: a browser shows its user's to any page that asks."""
+    """Check the Origin of TLS requests, because a browser presents its client certificate on behalf of any page."""
     if request.secure:
         check_origin(request.headers)
     return await handler(request)
 
 
 def is_loopback(host: str) -> bool:
-    """Of an address with or without its port."""
+    """Return whether a host, with or without a port, is a loopback name or address."""
     try:
         name = (urlsplit(f"//{host}").hostname or "").rstrip(".")
     except ValueError:

@@ -1,15 +1,12 @@
-"""Manager ↔ worker: the messages of a session, MessagePack over one WebSocket (GET /shoal/v1/session).
+"""Defines the session messages between a manager and a worker: MessagePack over one WebSocket (GET /shoal/v1/session).
 
-Worker → manager: Hello once, then StatusBatch, Report, Beat, LogChunk, NetworkReport, Holds, BlobSourceRequest,
-EndpointsApplied, Drain, Usage, LoadReport, VolumeStates. Manager → worker: Welcome once, then MembershipUpdate, Complete,
-Incremental, LogRequest, LogMore, LogCancel, NetworkRequest, LoadRequest, BlobSourceReply, Recount, Drained, and a Beat for each
-Beat, by which the worker knows that the manager lives. A worker that sees a gap in `sequence` reconnects; `Hello.digest` lets the
-manager answer with an empty Incremental where the worker has everything already.
+The worker starts with Hello and the manager with Welcome. FromWorker and FromManager list the other messages. The manager replies
+to each Beat with a Beat, so that the worker knows it is alive. A worker that sees a gap in `sequence` reconnects. If
+`Hello.digest` shows that the worker is up to date, the manager sends an empty Incremental instead of a Complete.
 
-Messages carry their class's first name as their tag: a renamed class keeps it, because nodes of another release know no other.
-
-Fields and kinds of messages may be added: an older side ignores the fields, and takes a kind that it does not know as Unknown.
-Anything else needs a new PROTOCOL.
+A message's tag is its original class name, which a renamed class must keep for compatibility with other releases. Fields and
+message types can be added: an older peer ignores unknown fields and decodes unknown types as Unknown. Any other change requires a
+new PROTOCOL.
 """
 
 from __future__ import annotations
@@ -51,15 +48,18 @@ class Message(msgspec.Struct, frozen=True, tag=True, omit_defaults=True, kw_only
 
 
 class Backend(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """One task behind a service on one network. `ready`: running, healthy and not stopping, so it gets new connections. `started`: its
-    container runs, whatever its health check says; managers of earlier releases do not tell. `web_port`: as of its TaskStatus."""
+    """Describes one task of a service on one network.
+
+    `ready` means running, healthy and not stopping, so it receives new connections. `started` means that its container runs,
+    regardless of health; managers of earlier releases do not set it. `web_port` is from its TaskStatus.
+    """
 
     task_id: str
     slot: int = 0
     node_id: str = ""
     container_name: str = ""
     address: str = ""  # without prefix length
-    address6: str = ""  # where the network has both IP versions
+    address6: str = ""  # on dual-stack networks
     aliases: list[str] = []
     ready: bool = True
     started: bool = False
@@ -67,9 +67,11 @@ class Backend(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
 
 
 class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """A service on one network: its names, VIP (empty for dnsrr) and backends. On the ingress network `ports` are published, and `web`
-    are its web addresses; on all others, `exposed` are those that its tasks are known to have. `wakes`: a request to a web
-    address brings a task where there is none, and waits for it."""
+    """Describes a service on one network: its names, VIP (empty for dnsrr) and backends.
+
+    On the ingress network, `ports` are its published ports and `web` its routes. On other networks, `exposed` lists the known
+    ports of its tasks. With `wakes`, a request to a route scales the service up from zero and waits for a task.
+    """
 
     service_id: str
     service_name: str
@@ -88,10 +90,10 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=T
 
 
 class Peer(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """Something with addresses on a network of the cluster: a task, a user's container, or a node itself on the ingress network.
+    """Describes an endpoint on a cluster network: a task, an attached container, or a node on the ingress network.
 
-    `host` and `port` are where its node takes in what is sent to it: the node's data path. On an encrypted network that goes by
-    the node's `wireguard`; where that is None, not at all. `shows_clients`: of a node, as it describes itself.
+    `host` and `port` are the data path of its node. On an encrypted network, traffic uses the node's `wireguard`, and none is
+    sent if that is None. `shows_clients` is copied from a node's description.
     """
 
     network_id: str
@@ -99,13 +101,13 @@ class Peer(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     host: str
     port: int = 4789
     addresses: list[str] = []  # without prefix length
-    names: list[str] = []  # of a user's container
+    names: list[str] = []  # of an attached container
     shows_clients: bool = False
     wireguard: WireGuard | None = None
 
 
 class BlobAssignment(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """Bytes of the registry that the node is to keep; `held`: the managers know that it has them."""
+    """Assigns registry content to the node. `held` means that managers know the node has it."""
 
     digest: str
     size: int
@@ -113,17 +115,23 @@ class BlobAssignment(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=Tr
 
 
 class ServiceCredentials(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """Accounts for the registries of a service's images, each as clients send it (X-Registry-Auth). `header`: the one that came with the
-    service, else the cluster's for the container's image, which nodes of earlier releases use. `registries`: all of the cluster's."""
+    """Holds the registry credentials for a service's images, as X-Registry-Auth values.
 
-    id: str  # the service's
+    `header` is the service's own, or else the cluster's for the container's image; nodes of earlier releases use only this.
+    `registries` holds all of the cluster's.
+    """
+
+    id: str  # service ID
     header: str
     registries: dict[str, str] = {}
 
 
 class WebSettings(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """What all proxies of the cluster have to know, as of WebConfig. `accounts` are secrets and `pages` configs that addresses name.
-    `mark`: what they say at MARKED (common/webaddresses.py), and no other cluster's."""
+    """Holds the settings that every proxy needs (see WebConfig), plus the secrets (`accounts`) and configs (`pages`) that routes
+    reference.
+
+    `mark` identifies this cluster, and proxies serve it at CLUSTER_PROBE_PATH (common/webaddresses.py).
+    """
 
     mark: str = ""
     thumbprint: str = ""
@@ -134,14 +142,17 @@ class WebSettings(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
 
 
 class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """Objects that a node needs, each kind by id. Tasks carry their resolved spec; secrets and configs their data, and
-    accounts what a registry may ask for: they and secrets are never written to a worker's disk.
+    """Holds the objects that a node needs, by kind and ID. Tasks include their resolved spec, and secrets and configs their data.
 
-    `peers` are all that is on the networks, by network and owner; what this node's own containers have there is not among them.
-    `volumes` are those that are to be removed. `homes` are those of volumes whose data is here, or was, or is to be, and their `states`
-    say who has a copy. `certificates` are those for web addresses, with their keys: they are never on a worker's disk, either. `web` has
-    one object, once there is a web address. `targets`, by name, are those where volumes that are here are saved by a plan, and those
-    that this node keeps; no disk has them.
+    - `peers`: all endpoints on the node's networks except its own containers, by network and owner.
+    - `volumes`: the volumes to remove.
+    - `homes`: the placements of volumes whose data is, was or will be on this node. Their `states` show which nodes have
+      replicas.
+    - `certificates`: the certificates and keys for routes.
+    - `web`: a single object, present once any route exists.
+    - `targets`: by name, the targets of scheduled backups of this node's volumes, and those that this node hosts.
+
+    Secrets, registry credentials (`accounts`), certificates and targets are never written to a worker's disk.
     """
 
     tasks: dict[str, Task] = {}
@@ -165,8 +176,8 @@ class Hello(Message, frozen=True, kw_only=True):
     protocol: int = PROTOCOL
     digest: str = ""  # of the assignments that the worker holds
     sequence: int = 0
-    guests: list[str] = []  # ids of users' containers that are, or are about to be, on networks of the cluster
-    instance: str = ""  # of this run of the node's daemon, random
+    guests: list[str] = []  # IDs of containers that are, or are about to be, attached to cluster networks
+    instance: str = ""  # random ID of this daemon run
 
 
 class TaskUpdate(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -179,16 +190,16 @@ class StatusBatch(Message, frozen=True, kw_only=True):
 
 
 class Report(Message, frozen=True, kw_only=True):
-    """The node's description changed."""
+    """Reports a change in the node's description."""
 
     description: NodeDescription
 
 
 class Beat(Message, frozen=True, kw_only=True):
-    """A manager's may say that the Welcome's rhythm is another one from now on.
+    """Carries a heartbeat. A manager's Beat can change the `heartbeat` and `silence` intervals set by Welcome.
 
-    `at`: when the worker sent it, by its CLOCK_BOOTTIME in seconds. A manager's has that of the last one that the leader knows of: 0 where
-    there is none.
+    `at` is the worker's send time in CLOCK_BOOTTIME seconds. A manager echoes the `at` of the last heartbeat known to the leader,
+    or 0 if there is none.
     """
 
     heartbeat: float = 0.0
@@ -197,13 +208,16 @@ class Beat(Message, frozen=True, kw_only=True):
 
 
 class VolumeStates(Message, frozen=True, kw_only=True):
-    """What this node has of volumes with a home, by name, where that has changed since it last told; all of it in a session's first one."""
+    """Reports the node's state for volumes with a placement, by name.
+
+    A session's first message has all of them, and later ones only changes.
+    """
 
     states: dict[str, VolumeState]
 
 
 class LogRequest(Message, frozen=True, kw_only=True):
-    """Ask for the log of one task's container. `since` and `until` bound it; tail -1 is everything."""
+    """Requests the log of a task's container between `since` and `until`. A `tail` of -1 means all lines."""
 
     id: str
     task_id: str
@@ -221,14 +235,16 @@ class LogCancel(Message, frozen=True, kw_only=True):
 
 
 class LogMore(Message, frozen=True, kw_only=True):
-    """The reader took a chunk: one more may follow. At most LOG_WINDOW chunks of a request are on their way at once."""
+    """Acknowledges a chunk, allowing one more to be sent. At most LOG_WINDOW chunks per request are in flight."""
 
     id: str
 
 
 class LogChunk(Message, frozen=True, kw_only=True):
-    """Lines of a requested log: (time, stream 1 = stdout 2 = stderr, line with its newline). `end` closes the request; `lost`
-    where the way to the log broke, not the log."""
+    """Carries log lines as (time, stream, line with newline), where stream 1 is stdout and 2 is stderr.
+
+    `end` closes the request. `lost` means that the connection failed, not the log itself.
+    """
 
     id: str
     lines: list[tuple[datetime, int, bytes]] = []
@@ -238,8 +254,11 @@ class LogChunk(Message, frozen=True, kw_only=True):
 
 
 class NetworkRequest(Message, frozen=True, kw_only=True):
-    """Ask how the node's kernel differs from what its network should be: `networks` by name or id, none for everything. `repair`:
-    put it right. `digest` is of all that the node was told before this. `whole`: look at all else of the node, too."""
+    """Requests a comparison of the node's kernel with the desired state of `networks` (names or IDs; empty for all).
+
+    With `repair`, differences are fixed. With `whole`, all other node checks run too. `digest` covers the assignments sent before
+    this request.
+    """
 
     id: str
     networks: list[str] = []
@@ -249,8 +268,11 @@ class NetworkRequest(Message, frozen=True, kw_only=True):
 
 
 class NetworkReport(Message, frozen=True, kw_only=True):
-    """`networks`: those of the request that are known to the node. `findings`: what is wrong beside its network, where the whole
-    node was to be looked at; `began` and `ended`, then, are when it did that by its own clock, in Unix seconds."""
+    """Responds to a NetworkRequest. `networks` are the requested ones that the node knows.
+
+    For a `whole` request, `findings` holds the other checks' results, and `began` and `ended` are Unix seconds on the node's
+    clock.
+    """
 
     id: str
     networks: list[str] = []
@@ -262,19 +284,19 @@ class NetworkReport(Message, frozen=True, kw_only=True):
 
 
 class EndpointsApplied(Message, frozen=True, kw_only=True, tag="Told"):
-    """Services' endpoints are programmed as they were told up to this message."""
+    """Confirms that service endpoints are programmed up to the message with this `sequence`."""
 
     sequence: int
 
 
 class Drain(Message, frozen=True, kw_only=True):
-    """This node is about to stop tasks: are there nodes that might lead new connections to them still? Answered by Drained."""
+    """Requests a Drained reply once no node routes new connections to the tasks that this node is about to stop."""
 
     id: int
 
 
 class Drained(Message, frozen=True, kw_only=True):
-    """No node does, or those that might do not answer."""
+    """Confirms that no responsive node still routes new connections to the tasks."""
 
     id: int
 
@@ -283,8 +305,11 @@ UsageSample = tuple[float, int, int]
 
 
 class Usage(Message, frozen=True, kw_only=True):
-    """What was used in the 5 minutes that begin at `at`, in Unix seconds: processors, bytes of memory, and bytes a second over networks
-    by this node's tasks of each service, by its id; bytes on the disk of `--root` by the node as a whole."""
+    """Reports usage for the five minutes starting at `at`, in Unix seconds.
+
+    `services` has the CPUs, memory bytes and network bytes per second of this node's tasks, by service ID. In `node`, the third
+    value is the bytes used on the disk of `--root`.
+    """
 
     at: int
     node: UsageSample
@@ -292,8 +317,10 @@ class Usage(Message, frozen=True, kw_only=True):
 
 
 class MetricRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """Ask for a number at an HTTP address, out of the network of this task: the answer's text, or a metric for Prometheus in it. The
-    address's name is that of somebody on one of `networks`, by their ids, or localhost where there are none."""
+    """Requests a number from an HTTP URL, fetched from this task's network: either the response body or a Prometheus `metric` in it.
+
+    The URL's host is a name on one of `networks` (IDs), or localhost if there are none.
+    """
 
     task: str
     url: str
@@ -302,8 +329,9 @@ class MetricRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=Tru
 
 
 class LoadRequest(Message, frozen=True, kw_only=True):
-    """Ask what these tasks use, by their ids, and for numbers by any keys. `visits`: services of which to tell when their web
-    addresses were last asked."""
+    """Requests the resource usage of `tasks` (IDs), custom metrics (`numbers`, under any keys), and the idle time of the
+    services in `visits`.
+    """
 
     id: str = ""
     tasks: list[str] = []
@@ -312,9 +340,12 @@ class LoadRequest(Message, frozen=True, kw_only=True):
 
 
 class LoadReport(Message, frozen=True, kw_only=True):
-    """Of those that run: nanoseconds of processors since the container's start, and bytes of memory. `at`: seconds on the node's own
-    steady clock. `numbers`: those that were asked for, or why there is none. `idle`: seconds since the last request to each service in
-    `visits`, infinite where there was none; without those of which that is not known."""
+    """Responds to a LoadRequest. `at` is in seconds on the node's monotonic clock.
+
+    - `tasks`: CPU nanoseconds since the container started and memory bytes, for each running task.
+    - `numbers`: each custom metric's value or error message.
+    - `idle`: seconds since the last request to each service's routes; infinite if there was none, and omitted if unknown.
+    """
 
     id: str
     at: float
@@ -326,16 +357,19 @@ class LoadReport(Message, frozen=True, kw_only=True):
 class Welcome(Message, frozen=True, kw_only=True):
     node_id: str
     heartbeat: float  # seconds between Beats
-    silence: float = 2.0  # seconds without a word after which the worker looks for another manager
+    silence: float = 2.0  # seconds without a message after which the worker tries another manager
 
 
 class MembershipUpdate(Message, frozen=True, kw_only=True, tag="Membership"):
-    """What the node is wanted as, after Welcome and whenever it changes. `role`: what its certificate should say; `renew`: it
-    should have a new one now. `leaving`: it is a manager still, but only until the group has let it go, which it may not hear
-    of by itself. `unlock_key`: by which a manager's keys are sealed on disk, None where they are not. `grant_key`: by which
-    the node knows grants (common/grants.py), which nodes in `removed` show in vain: they left the cluster a moment ago.
-    `network_keys`: a higher number than before asks for new keys of encrypted networks. `cluster_key`: the digest of the cluster's
-    key that the node, as a manager, has to get with a new certificate where it has not got it."""
+    """Carries the node's desired membership, after Welcome and on every change.
+
+    - `role`: the role that its certificate should have. `renew`: it should renew its certificate now.
+    - `leaving`: it remains a manager only until it is removed from the Raft group, which it may not notice otherwise.
+    - `unlock_key`: encrypts a manager's keys on disk; None without autolock.
+    - `grant_key`: verifies grants (common/grants.py). Grants from the recently `removed` nodes are rejected.
+    - `network_keys`: an increase requests new keys for encrypted networks.
+    - `cluster_key`: the digest of a cluster key. A manager that lacks the key must fetch it with a new certificate.
+    """
 
     role: str
     managers: list[str] = []  # host:port, best first
@@ -355,7 +389,7 @@ class Complete(Message, frozen=True, kw_only=True):
 
 
 class Incremental(Message, frozen=True, kw_only=True):
-    """Changed objects in full, removed ones by id and kind ("tasks", "networks", …). Follows `sequence - 1`."""
+    """Carries the changes since `sequence - 1`: changed objects in full, and removed IDs by kind (tasks, networks, …)."""
 
     sequence: int
     changed: Assignments = Assignments()
@@ -363,7 +397,7 @@ class Incremental(Message, frozen=True, kw_only=True):
 
 
 class IncomingBlob(msgspec.Struct, frozen=True, array_like=True):
-    """A blob on its way to the worker: from its `upstream`, or from another node. `public`: anybody may have it."""
+    """Describes a blob being downloaded from its `upstream` registry or from another node. A `public` blob needs no authorization."""
 
     digest: bytes
     public: bool = False
@@ -371,8 +405,10 @@ class IncomingBlob(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Holds(Message, frozen=True, kw_only=True):
-    """Which blobs the worker has come to hold, and which it has lost, since it last told; raw digests. `public` may be
-    had by anybody, `private` by who proves that he may."""
+    """Reports by raw digest the blobs that the worker has gained or lost since its last report.
+
+    Any node may fetch `public` blobs, while `private` ones require proof of access.
+    """
 
     public: list[bytes] = []
     private: list[bytes] = []
@@ -381,7 +417,7 @@ class Holds(Message, frozen=True, kw_only=True):
 
 
 class BlobSourceRequest(Message, frozen=True, kw_only=True, tag="Ask"):
-    """From whom is the worker to get a blob? See manager/sharing/index.py."""
+    """Requests a source from which to fetch a blob. See manager/sharing/index.py."""
 
     id: str
     digest: bytes
@@ -393,8 +429,7 @@ class BlobSourceRequest(Message, frozen=True, kw_only=True, tag="Ask"):
 
 
 class BlobSourceReply(Message, frozen=True, kw_only=True, tag="Source"):
-    """The answer to the BlobSourceRequest with this id: the node at `address`, which knows `grant`; or the upstream; or, with
-    neither, nobody."""
+    """Responds to the BlobSourceRequest with this ID: a node at `address` with a `grant` for it, the upstream registry, or no source."""
 
     id: str
     node_id: str = ""
@@ -404,11 +439,11 @@ class BlobSourceReply(Message, frozen=True, kw_only=True, tag="Source"):
 
 
 class Recount(Message, frozen=True, kw_only=True):
-    """Tell again which blobs you hold: the managers have forgotten."""
+    """Requests a full report of the worker's blobs, because the managers have lost their index."""
 
 
 class Unknown(Message, frozen=True, kw_only=True):
-    """Stands for a message of a kind that only a later version knows."""
+    """Stands in for a message type from a newer release."""
 
 
 FromWorker = (
@@ -459,12 +494,12 @@ _decode_tag = msgspec.msgpack.Decoder(_MessageTag).decode
 
 
 def decode_from_worker(data: bytes) -> FromWorker:
-    """Raises msgspec.DecodeError on what is no message."""
+    """Decode a worker's message. Raises msgspec.DecodeError if it is malformed."""
     return _decode_or_unknown(data, _from_worker)
 
 
 def decode_from_manager(data: bytes) -> FromManager:
-    """Raises msgspec.DecodeError on what is no message."""
+    """Decode a manager's message. Raises msgspec.DecodeError if it is malformed."""
     return _decode_or_unknown(data, _from_manager)
 
 
@@ -478,10 +513,10 @@ def _decode_or_unknown(data: bytes, decoder: msgspec.msgpack.Decoder[M]) -> M | 
 
 
 def assignments_digest(assignments: Assignments) -> str:
-    """What `Hello.digest` carries: equal on both sides where the worker needs nothing new.
+    """Compute the value of `Hello.digest`, which is equal on both sides if the worker is up to date.
 
-    The worker's own reports (a task's status, and the version and time that come from storing it) are left out: they
-    are not sent back to it.
+    A task's status, version and update time are excluded, because they result from the worker's own reports and are not sent
+    back.
     """
     tasks = {
         id: msgspec.structs.replace(task, status=TaskStatus(), version=Version(), updated_at=EPOCH)

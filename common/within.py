@@ -1,28 +1,28 @@
-"""Waiting for an event, but not for ever."""
+"""Waits for events with a timeout."""
 
 from __future__ import annotations
 
 import asyncio
 
-CLOCK_POLL_INTERVAL = 30.0  # seconds between looks at the clock of who waits for a time of day
+CLOCK_POLL_INTERVAL = 30.0  # seconds
 
 
 async def wait_event(seconds: float | None, event: asyncio.Event) -> bool:
-    """True once the event is set, False when it was not in that time. None: as long as it takes.
+    """Return whether the event is set within `seconds`, or wait indefinitely if that is None.
 
-    It always gives way to the event loop's other work, for those that ask again and again.
+    It always yields to the event loop, so callers can use it in a tight loop.
     """
     await asyncio.sleep(0)
     try:
         async with asyncio.timeout(seconds):
             return await event.wait()
     except TimeoutError:
-        return event.is_set()  # it may have come as the time ended
+        return event.is_set()  # it may have been set just as the timeout expired
 
 
 async def wait_wall_clock(seconds: float | None, event: asyncio.Event) -> None:
-    """For who waits for a time of day, which is so many seconds away now, and then looks at the clock again: it may be too early.
+    """Wait for the event or for a wall-clock deadline `seconds` from now. It may return early, so callers must recheck the clock.
 
-    Clocks are set, and timers stand still while a machine sleeps.
+    The wait is capped because the clock can be adjusted, and timers do not advance during system suspend.
     """
     await wait_event(None if seconds is None else min(seconds, CLOCK_POLL_INTERVAL), event)

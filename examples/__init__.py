@@ -1,1 +1,1 @@
-"""Things to try Shoal with: an example app, a demo, and the lab of many hosts."""
+"""Examples for trying Shoal: a sample application, a demo and a multi-host lab."""

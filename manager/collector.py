@@ -1,7 +1,7 @@
-"""Python's garbage collector, kept from walking the whole state whenever the state has grown.
+"""Tunes Python's garbage collector so that a growing cluster state does not trigger full collections.
 
-Reference counts free nearly everything. Cycles that die young are found as ever; those that were old when they died, as ended
-sessions are, wait for a full look, which takes a thousandth of the time at most.
+Reference counting frees nearly everything, and short-lived cycles are collected as usual. Long-lived cycles, such as closed
+sessions, wait for a periodic full collection, which uses at most 0.1% of the time.
 """
 
 from __future__ import annotations
@@ -10,17 +10,18 @@ import asyncio
 import gc
 import time
 
+# the last threshold disables automatic full collections
 GC_THRESHOLDS = (
     10_000,
     20,
     1 << 30,
-)  # objects until the youngest are looked at, then looks until the next generation is; never all
-MIN_FULL_GC_INTERVAL = 60.0  # seconds between full looks, at least
-FULL_GC_INTERVAL_FACTOR = 1000  # times as long as a full look took
+)
+MIN_FULL_GC_INTERVAL = 60.0  # minimum seconds between full collections
+FULL_GC_INTERVAL_FACTOR = 1000  # wait this many times the duration of the last one
 
 
 async def run_periodic_gc() -> None:
-    """Take care of it for ever. What lives already counts as living for ever, too."""
+    """Freeze the existing objects, then run periodic full collections until cancelled."""
     before = gc.get_threshold()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)

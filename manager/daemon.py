@@ -1,6 +1,6 @@
-"""shoal-manager: the store, the loops, the dispatcher and the API of one manager, as long as it runs.
+"""Wires together and runs the components of shoal-manager: the store, the control loops, the dispatcher and the API.
 
-Each part is its own module's work; here they are put together. The launcher turns signals into cancellation.
+The launcher turns signals into cancellation.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ IdentityUpdates = Callable[[], AsyncIterator[Identity]]
 
 
 async def run(settings: Settings, start: ManagerStart, updates: IdentityUpdates) -> None:
-    """Serve until cancelled. Raises ShoalError where the store cannot be opened, LoopError where a loop fails."""
+    """Serve until cancelled. Raises ShoalError if the store cannot be opened, and LoopError if a control loop fails."""
     identity = start.identity
     set_log_node(identity.node_id)
     tls = Tls(identity) if identity.cluster_id else None
@@ -77,7 +77,7 @@ async def run(settings: Settings, start: ManagerStart, updates: IdentityUpdates)
 
 
 async def _serve(placed: Settings, settings: Settings, start: ManagerStart, tls: Tls | None, keys: Vault) -> None:
-    """Serve from the store that holds at present. Raises Moved where the cluster's state went on elsewhere."""
+    """Serve from the store that `placed` selects. Raises StoreMoved if the cluster state migrates to another store."""
     identity = start.identity
     opened, measures = open_log(placed, start, tls), LatencyHistograms()
     async with AsyncExitStack() as stack:
@@ -154,13 +154,13 @@ async def _serve(placed: Settings, settings: Settings, start: ManagerStart, tls:
 def tls_port_routes(
     opened: LogBackend, context: Context, migration: MigrationEndpoints, metrics: MetricsEndpoint, tickets: TicketsApi
 ) -> list[web.RouteDef]:
-    """What the TLS port serves beside certificates; who may use what is the guard's to say."""
+    """Return the routes of the TLS port, except for certificate issuance. The port's middleware controls access to them."""
     parts = chain.from_iterable(part.routes() for part in (context.dispatcher, metrics, tickets))
     return [*opened.routes, *peer_routes(context), *migration.peer_routes(), *parts]
 
 
 async def _sync_snapshot_policy(store: StateStore, pace: SetSnapshotPolicy) -> None:
-    """Snapshots come as often, and stay as long, as the cluster's spec says."""
+    """Keep the log's snapshot interval and retention in sync with the cluster spec."""
     events = store.watch()
     known: RaftConfig | None = None
     while True:
@@ -172,17 +172,17 @@ async def _sync_snapshot_policy(store: StateStore, pace: SetSnapshotPolicy) -> N
 
 
 async def _compact_removed_kinds(store: StateStore, forget: Callable[[], None]) -> None:
-    """An earlier release that comes back may not know a kind of which the log still has entries, though the last object is gone."""
+    """Compact the log once the last object of a newer kind is deleted, because an older release could not replay its entries."""
     async for event in store.watch():
         if has_emptied_gated_kind(store.view(), event):
             forget()
 
 
 def _check_store_ownership(store: StateStore, node_id: str) -> None:
-    """Before anything is served: another cluster's state is not this node's to show. Raises Elsewhere."""
+    """Raise StoreRedirect if the store holds another cluster, whose state this node must not serve."""
     try:
         check_cluster_membership(store.view(), node_id)
-    except Conflict as error:  # it may mean to join that cluster: until then it is one of its own
+    except Conflict as error:  # stay standalone until this node joins that cluster
         log.warning("this node keeps its state locally", reason=error.message)
         raise StoreRedirect(StoreLocation("raft")) from None
 
@@ -194,7 +194,7 @@ async def _bootstrap(store: StateStore, node_id: str, pools: Sequence[str]) -> N
 
 @asynccontextmanager
 async def _connect_to_managers(group: ConsensusGroup, own: str, tls: Tls) -> AsyncIterator[ConnectedManagers]:
-    """The other managers, where the group says that they are."""
+    """Open a client for the other managers, at the addresses that the group reports."""
 
     def leader() -> str | None:
         return next(("" if m.id == own else m.address or None for m in group.members() if m.leader), None)
@@ -223,7 +223,7 @@ async def _detect_missed_migration(
 
 
 async def _apply_identity_updates(tls: Tls | None, vault: Vault, updates: IdentityUpdates) -> None:
-    """New certificates and roots go into new connections, new keys of the cluster open what they seal."""
+    """Apply identity updates: reload the TLS certificates for new connections, and add new cluster keys to the vault."""
     async for identity in updates():
         if tls is not None:
             tls.reload(identity)

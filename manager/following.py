@@ -1,7 +1,7 @@
-"""The leader follows the git repositories of stacks: a new commit is deployed as a client's project is.
+"""GitOps sync: the leader polls the git repositories of stacks and deploys each new commit like a project sent by a client.
 
-The node's own daemon fetches and reads them (common/repository.py). What is deployed stands in the store, so that another leader goes on
-from there; when a repository is asked again is this leader's alone.
+The local daemon fetches and parses the repository (common/repository.py). The deployed commit is recorded in the store, so a new
+leader resumes from it. The polling schedule exists only in the leader's memory.
 """
 
 from __future__ import annotations
@@ -29,16 +29,16 @@ from manager.state.accounts import unseal_stack_credentials
 from manager.state.logins import auth_headers_by_registry
 from manager.store.base import Change, Put, View
 
-POLL_INTERVAL = 1.0  # seconds between two looks at what is due
-MAX_CONCURRENT_SYNCS = 4  # repositories
-MAX_RETRY_DELAY = 600.0  # seconds between two tries that fail, where `every` is no longer
+POLL_INTERVAL = 1.0  # seconds between checks for stacks that are due
+MAX_CONCURRENT_SYNCS = 4
+MAX_RETRY_DELAY = 600.0  # seconds; caps the backoff unless `every` is longer
 
 FetchProject = Callable[[FetchProjectRequest], Awaitable[FetchProjectResponse]]
 log = structlog.get_logger()
 
 
 class SyncSchedule(NamedTuple):
-    """When a stack's repository is asked next, on the clock, after so many failures."""
+    """Holds the time of a stack's next sync and its number of consecutive failures."""
 
     follow: GitOpsSource | None
     failures: int
@@ -51,13 +51,13 @@ def schedule_next_sync(follow: GitOpsSource, failures: int, now: float) -> SyncS
 
 
 class GitOpsController:
-    """`run()` for as long as the manager runs."""
+    """Syncs each stack with its git repository while this manager is the leader."""
 
     def __init__(self, context: Context, ask: FetchProject, clock: Callable[[], float] = time.monotonic) -> None:
         self._context = context
         self._fetch = ask
         self._clock = clock
-        self._schedules: dict[str, SyncSchedule] = {}  # by stack
+        self._schedules: dict[str, SyncSchedule] = {}  # by stack ID
         self._sync_slots = asyncio.Semaphore(MAX_CONCURRENT_SYNCS)
 
     async def run(self) -> None:
@@ -86,7 +86,7 @@ class GitOpsController:
         return turn is None or turn.follow != stack.follow or self._clock() >= turn.at
 
     async def sync_stack(self, stack: Stack) -> None:
-        """Deploy what the repository says, or keep the reason why not."""
+        """Deploy the repository's latest commit, or record the error on the stack."""
         assert stack.follow is not None
         trouble = ""
         async with self._sync_slots:
@@ -98,7 +98,7 @@ class GitOpsController:
         failures = before.failures if before and before.follow == stack.follow else 0
         self._schedules[stack.id] = schedule_next_sync(stack.follow, failures + 1 if trouble else 0, self._clock())
         if trouble != stack.trouble:
-            await self._record_error(stack, trouble)  # nothing where a commit was deployed: that said so itself
+            await self._record_error(stack, trouble)  # a successful deploy has already cleared the error
 
     def _build_fetch_request(self, stack: Stack) -> FetchProjectRequest:
         assert stack.follow is not None

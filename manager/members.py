@@ -1,7 +1,7 @@
-"""The managers among themselves: the leader keeps the consensus group in line with the nodes' roles, and tells of both.
+"""Keeps the consensus group in sync with the nodes' roles, and publishes each member's status. Runs on the leader.
 
-Owns `Node.manager_status`. A node whose role is no longer manager leaves the group; a manager that died leaves it once
-another one has taken its place. Becoming a member is the joining manager's own request (manager/raft/joining.py).
+This module owns `Node.manager_status`. A demoted node is removed from the group, and a dead manager is removed once a replacement
+has joined. New managers request membership themselves (manager/raft/joining.py).
 """
 
 from __future__ import annotations
@@ -22,23 +22,23 @@ from manager.raft.membership import Member
 from manager.store.base import Put, Store, View
 
 log = structlog.get_logger()
-POLL_INTERVAL = 1.0  # seconds between two looks at the group
-DEFAULT_REPLACE_AFTER = 30.0  # seconds after which a manager that does not answer may be replaced, by default
+POLL_INTERVAL = 1.0  # seconds between checks of the group
+DEFAULT_REPLACE_AFTER = 30.0  # default seconds before an unreachable manager is replaceable
 
 
 class ConsensusGroup(Protocol):
-    """The consensus group, as its leader sees it (manager/raft/log.py). `votes`: it needs most of its members to decide."""
+    """The consensus group as its leader sees it (manager/raft/log.py). `votes` is true if decisions need a majority of the managers."""
 
     votes: bool
 
     def members(self) -> Sequence[Member]: ...
 
     async def remove(self, id: str) -> None:
-        """Let the member go; the leader itself hands over first. Raises Unavailable where that would cost the quorum."""
+        """Remove a member. A leader that removes itself transfers leadership first. Raises Unavailable if quorum would be lost."""
 
 
 class StandaloneGroup:
-    """The group of a manager whose log knows no others."""
+    """A single-member group, for a log that is not replicated."""
 
     votes = True
 
@@ -53,7 +53,7 @@ class StandaloneGroup:
 
 
 class MemberLiveness:
-    """Since when members are silent, and since when they are there, on a clock in seconds. For one leadership."""
+    """Tracks when each member joined and since when it is unreachable, in seconds. An instance covers one leadership term."""
 
     def __init__(self, dead: float = DEFAULT_REPLACE_AFTER) -> None:
         self._replace_after = dead
@@ -72,7 +72,7 @@ class MemberLiveness:
         self._started = True
 
     def find_replaced(self, members: Sequence[Member], now: float) -> Iterable[str]:
-        """Voters that are silent for long, of whom each has a reachable voter that came after it fell silent."""
+        """Yield the IDs of dead voters for which a reachable voter has joined since they became unreachable."""
         for member in members:
             since = self._unreachable_since.get(member.id, now)
             later = [other for other in members if other.reachable and self._joined_at.get(other.id, since) > since]
@@ -81,7 +81,7 @@ class MemberLiveness:
 
 
 class MembershipController:
-    """`run()` for as long as the manager runs. `dead`: seconds of silence after which a manager may be replaced."""
+    """Reconciles group membership. `dead` is the number of seconds after which an unreachable manager may be replaced."""
 
     def __init__(
         self,
@@ -128,12 +128,12 @@ class MembershipController:
                 await self._commit([Put(replace(node, spec=replace(node.spec, role="worker")))])
 
     async def _commit(self, changes: list[Put]) -> None:
-        with suppress(VersionConflict):  # looked at again in a moment
+        with suppress(VersionConflict):  # retried on the next poll
             await self._store.commit(changes, leading=True)
 
 
 def members_to_remove(view: View, members: Iterable[Member]) -> list[str]:
-    """Members whose node is gone, or a manager no more; the leader itself comes last. None while the store has no nodes yet."""
+    """Return the IDs of members whose node was removed or demoted, with the leader last. Empty while the store has no nodes."""
     if not view.count(Node):
         return []
     found = [member for member in members if not _is_manager(view.get(Node, member.id))]
@@ -145,18 +145,18 @@ def _is_manager(node: Node | None) -> bool:
 
 
 def manager_status_updates(view: View, members: Iterable[Member]) -> Iterable[Put]:
-    """Nodes whose manager_status is not what the group says."""
+    """Yield an update for each node whose `manager_status` differs from the group's view."""
     known: Mapping[str, Member] = {member.id: member for member in members}
     for node in view.all(Node):
         if node.manager_status is None and node.id not in known:
-            continue  # as nearly all are
+            continue  # fast path for workers
         wanted = _build_status(known.get(node.id), node.manager_status)
         if node.manager_status != wanted:
             yield Put(replace(node, manager_status=wanted))
 
 
 def _build_status(member: Member | None, before: ManagerStatus | None) -> ManagerStatus | None:
-    """The group of a cluster that was just founded does not know its first member's address yet."""
+    """Build a member's status. Falls back to the previous address, which the group of a new cluster does not know yet."""
     if member is None:
         return None
     reachability = "reachable" if member.reachable else "unreachable"

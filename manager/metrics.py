@@ -1,4 +1,4 @@
-"""What a manager is measured by: what counts as things happen, and the answer to a scrape."""
+"""Collects the manager's Prometheus metrics and serves them."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from manager.raft.peers.peers import TransportStats
 
 METRICS_PATH = "/shoal/v1/metrics"
-# Told also where there are none: no alert would fire at what is missing.
+# Zero counts are exported too, because an alert does not fire on a missing series.
 ZERO_NODE_COUNTS = {"ready": 0, "down": 0}
 ZERO_MANAGER_COUNTS = {"reachable": 0, "unreachable": 0}
 COUNTED_KINDS: tuple[type[StoredObject], ...] = (Node, Service, Task, Network, Secret, Config)
@@ -54,13 +54,13 @@ _TASK_GAUGES: tuple[tuple[str, str, Callable[[TaskCounts], int]], ...] = (
 
 
 class TimedLoop:
-    """A loop whose work is timed, key by key: loops and queue know no clock."""
+    """Wraps a control loop to time each reconcile, since the loops and their queue have no clock."""
 
     def __init__(self, loop: Loop, spent: Histogram) -> None:
         self._loop = loop
         self._histogram = spent
         self.name, self.serial, self.kinds = loop.name, loop.serial, loop.kinds
-        self.keys, self.start = loop.keys, loop.start  # asked for every change: not by way of here
+        self.keys, self.start = loop.keys, loop.start  # hot path: bound directly, without a wrapper
 
     def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         begin = time.perf_counter()
@@ -72,7 +72,7 @@ class TimedLoop:
 
 @dataclass(frozen=True)
 class LatencyHistograms:
-    """What is counted as it happens: how long commits took, and each loop's looks at a key."""
+    """Holds the latency histograms for commits and for each loop's reconciles."""
 
     commits: Histogram = field(default_factory=Histogram)
     loops: dict[str, Histogram] = field(default_factory=dict)
@@ -82,7 +82,7 @@ class LatencyHistograms:
 
 
 class MetricsEndpoint:
-    """`routes()` go to both of the manager's servers. `numbers` and `counts` are of a Raft log, where it is one."""
+    """Serves the metrics endpoint on both of the manager's servers. `numbers` and `counts` are given only for a Raft log."""
 
     def __init__(
         self,
@@ -106,7 +106,7 @@ class MetricsEndpoint:
         return [web.get(METRICS_PATH, self.scrape)]
 
     async def scrape(self, _: web.Request) -> web.Response:
-        """No quorum is needed."""
+        """Render all metrics from local state, which needs no quorum."""
         page = MetricsPage("shoal_")
         self._add_cluster_metrics(page, self._store.view())
         _add_service_metrics(page, self._store.view(), self._dispatcher.failed_task_counts)
@@ -159,7 +159,7 @@ def _count_current_replicas(home: VolumeHome) -> int:
 
 
 def _newest_replica_time(home: VolumeHome) -> float:
-    """In Unix seconds, 0 where there is none."""
+    """Return the Unix time of the newest up-to-date replica, or 0 if there is none."""
     return max((home.states[id].taken.timestamp() for id in home.copies if has_current_replica(home, id)), default=0.0)
 
 
@@ -190,7 +190,7 @@ def _add_transport_metrics(page: MetricsPage, counts: TransportStats) -> None:
 
 
 def _add_service_metrics(page: MetricsPage, view: View, failed: Mapping[str, int]) -> None:
-    """`failed`: tasks by service id. Jobs are left out of what should run, and so are tasks that ended well for good: they are done."""
+    """Add per-service metrics. `failed` counts tasks by service ID. Task gauges exclude jobs, and completed tasks are not desired."""
     found = {
         service.spec.name: count_service_tasks(view, service) for service in view.all(Service) if not is_job(service)
     }
@@ -207,7 +207,7 @@ def _add_service_metrics(page: MetricsPage, view: View, failed: Mapping[str, int
 
 
 def _add_job_metrics(page: MetricsPage, scheduled: list[Service]) -> None:
-    """Of jobs with a schedule."""
+    """Add the metrics of scheduled jobs."""
     statuses = {service.spec.name: service.job_status for service in scheduled if service.job_status}
     due = {name: status.next_run.timestamp() for name, status in statuses.items() if status.next_run}
     ends = {
@@ -223,7 +223,7 @@ def _add_job_metrics(page: MetricsPage, scheduled: list[Service]) -> None:
 
 
 def _add_autoscale_metrics(page: MetricsPage, services: list[Service]) -> None:
-    """Of services whose number of tasks follows the load."""
+    """Add the metrics of autoscaled services."""
     rules = {service.spec.name: service.spec.autoscale for service in services if service.spec.autoscale}
     unknown = {service.spec.name: float(bool(service.scaling and service.scaling.trouble)) for service in services}
     page.gauges(

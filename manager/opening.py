@@ -1,4 +1,4 @@
-"""Which log lies under the store, and what comes with it: the group of managers, and the routes by which they talk."""
+"""Selects the store's log backend (memory, Raft or etcd), along with its consensus group and peer routes."""
 
 from __future__ import annotations
 
@@ -24,12 +24,16 @@ SetSnapshotPolicy = Callable[[int, int], None]
 
 
 async def _skip_join() -> None:
-    """For a manager that belongs to its group from the start."""
+    """Do nothing, for backends that need no join step."""
 
 
 class LogBackend(NamedTuple):
-    """`routes` are for the other managers; `enter` returns once this one belongs to the group. `numbers` and `counts` are for
-    metrics. `pace` says after how many entries a snapshot is taken, and how many older ones stay; `forget` takes one now."""
+    """Bundles a log with its backend-specific hooks.
+
+    `routes` serve the other managers, and `enter` returns once this manager has joined the group. `numbers` and `counts` return
+    Raft and transport statistics. `pace` sets the snapshot interval in entries and the number of older snapshots to retain.
+    `forget` forces a snapshot.
+    """
 
     log: Log
     group: ConsensusGroup
@@ -42,7 +46,7 @@ class LogBackend(NamedTuple):
 
 
 def open_log(settings: Settings, start: ManagerStart, tls: Tls | None) -> LogBackend:
-    """The log that the settings name. Raises InvalidArgument where they name none."""
+    """Create the log that the settings select. Raises InvalidArgument if the store setting is invalid."""
     if settings.store == "memory":
         from manager.store.memory_log import MemoryLog
 
@@ -56,7 +60,7 @@ def open_log(settings: Settings, start: ManagerStart, tls: Tls | None) -> LogBac
 
 
 def log_keys(identity: Identity) -> Sequence[bytes]:
-    """What this member's Raft log is sealed with; nothing while the node is a cluster of its own."""
+    """Return the encryption keys of this member's Raft log. A standalone node has none."""
     return [identity.keys.log] if identity.keys and identity.keys.log else []
 
 
@@ -72,13 +76,13 @@ def _open_raft_log(folder: Path, start: ManagerStart, tls: Tls | None) -> LogBac
     from manager.raft.peers import Peers
     from manager.raft.seeding import activate_staged_log
 
-    activate_staged_log(folder, keys)  # of a cluster that was restored here
+    activate_staged_log(folder, keys)  # if a backup was restored on this node
     peers = Peers(identity.node_id, identity.advertise, context=lambda: tls.client, identify=_peer_node_id)
     log = RaftLog(
         folder,
         identity.node_id,
         address=identity.advertise,
-        joins=True,  # only a cluster of its own may begin from nothing: here an empty disk is one that was lost
+        joins=True,  # only standalone nodes bootstrap; here, an empty disk means data loss
         force_new=start.force_new,
         keys=keys,
         transport=peers,

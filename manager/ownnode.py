@@ -1,4 +1,4 @@
-"""What a manager asks the daemon of its own node for: what is outside of the cluster is the daemon's to reach."""
+"""Calls the daemon on the manager's own node, which makes requests to git servers and registries on the manager's behalf."""
 
 from __future__ import annotations
 
@@ -13,27 +13,26 @@ from common.errors import Unavailable, error_from_status
 from common.parse import parse_header
 from common.repository import REPOSITORY_PATH, FetchProjectRequest, FetchProjectResponse
 
-FETCH_TIMEOUT = 1800.0  # seconds that a repository may take
-LOGIN_TIMEOUT = 60.0  # seconds that a registry may take
-STARTUP_TIMEOUT = 30.0  # seconds of it in which the daemon may begin to listen
+FETCH_TIMEOUT = 1800.0  # seconds
+LOGIN_TIMEOUT = 60.0  # seconds
+STARTUP_TIMEOUT = 30.0  # seconds to wait for the daemon to start listening
 RETRY_DELAY = 1.0
 
 
 class LocalDaemonClient:
-    """`socket`: where the daemon listens. Its refusals are raised as they are, and Unavailable where it does not answer."""
+    """Calls the daemon at `socket`. Re-raises the daemon's errors, and raises Unavailable if it does not respond."""
 
     def __init__(self, socket: Path) -> None:
         self._socket = socket
 
     async def fetch_project(self, wanted: FetchProjectRequest) -> FetchProjectResponse:
-        """The compose project in a git repository."""
+        """Fetch the compose project from a git repository."""
         return msgspec.json.decode(
             await self._post(REPOSITORY_PATH, msgspec.json.encode(wanted), FETCH_TIMEOUT), type=FetchProjectResponse
         )
 
     async def log_in(self, header: str) -> str:
-        """Try an account (X-Registry-Auth) at its registry. The identity token that the registry gives to keep, or "". Raises
-        Unauthorized."""
+        """Verify X-Registry-Auth credentials with their registry. Return the identity token that it issues, or "". Raises Unauthorized."""
         answer = await self._post("/auth", msgspec.json.encode(parse_header(header, dict[str, str])), LOGIN_TIMEOUT)
         return str(msgspec.json.decode(answer, type=dict[str, str]).get("IdentityToken", ""))
 

@@ -1,7 +1,7 @@
-"""The launcher: `shoal` (the command line), `shoald` (the daemon), and `python -m shoal …` for both and for child processes.
+"""Launches `shoal` (the CLI) and `shoald` (the daemon). `python -m shoal …` runs either one, or a child process.
 
-In the wheel the other packages lie inside this one: its folder goes on the path first, so that `import common` is the same
-module everywhere.
+In the wheel, the other packages are nested in this one. Its directory is put first on sys.path, so that `import common` resolves
+to the same module everywhere.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import NoReturn
 
-_OBJECTS_BEFORE_GC = 100_000  # the default's collections take a tenth of a command's time
+_OBJECTS_BEFORE_GC = 100_000  # with the default, garbage collection takes a tenth of a command's time
 _PACKAGE_DIR = os.path.dirname(os.path.abspath(__file__))
 if os.path.isdir(os.path.join(_PACKAGE_DIR, "common")):
     sys.path.insert(0, _PACKAGE_DIR)
 
 
 def main() -> NoReturn:
-    """The `shoal` command line. A command is short: what it leaves goes with the process, uncollected."""
+    """Run the `shoal` CLI. Commands are short-lived, so the process exits without interpreter cleanup."""
     gc.set_threshold(_OBJECTS_BEFORE_GC)
     _escape_unencodable_output()
     from cli.main import main as run
@@ -37,14 +37,14 @@ def main() -> NoReturn:
 
 
 def _escape_unencodable_output() -> None:
-    """In a locale without Unicode, what it has no letter for is written as an escape: a name does not end a command."""
+    """Escape unencodable characters in non-UTF-8 locales, so that printing a name cannot crash a command."""
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper) and stream.encoding.lower() != "utf-8":
             stream.reconfigure(errors="backslashreplace")
 
 
 def daemon() -> int:
-    """The `shoald` node daemon; `shoald setup` makes the machine ready for it."""
+    """Run the `shoald` node daemon, or `shoald setup`, which prepares the host for it."""
     _escape_unencodable_output()
     if sys.argv[1:2] == ["setup"]:
         from shoal.install.command import main as setup
@@ -57,10 +57,10 @@ def daemon() -> int:
 
 
 def _optimize_imports() -> None:
-    """What a daemon's start can do without. Loading its modules leaves no garbage: the collector waits until they are there.
+    """Cut a daemon's startup time and memory. Garbage collection stays off during imports, which produce no garbage.
 
-    structlog takes rich along wherever it is installed, for tracebacks in colour: 4 MB in each daemon. aiohttp reads the system's
-    certificate authorities twice, for defaults that no connection of ours has (common/trust.py): 2 MB, and a sixth of the start.
+    structlog imports rich for colored tracebacks if it is installed, at 4 MB per daemon. aiohttp loads the system CAs twice for
+    default contexts that Shoal never uses (common/trust.py), at 2 MB and a sixth of the startup time.
     """
     gc.disable()
     sys.modules["rich"] = None  # type: ignore[assignment]
@@ -74,8 +74,7 @@ def _optimize_imports() -> None:
 
 
 def _dispatch() -> int:
-    """`python -m shoal daemon …` and `python -m shoal manager …` are the daemons, `python -m shoal relay …` is the relay of published
-    ports, anything else is the command line."""
+    """Run the `daemon`, `manager` or `relay` (for published ports) process named by the first argument, or otherwise the CLI."""
     word = sys.argv[1] if len(sys.argv) > 1 else ""
     if word == "daemon":
         del sys.argv[1]

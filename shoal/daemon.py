@@ -1,7 +1,7 @@
-"""The daemons' entry points: `shoald` (the worker, which keeps the manager running) and its child, the manager.
+"""Provides the entry points of `shoald` (the worker) and of the manager, which runs as its supervised child.
 
-Owns process supervision, signals and the lock on the root folder. What the daemons do is worker/daemon.py's and
-manager/daemon.py's work: only this package imports both, and each only in its own process.
+This module handles process supervision, signals and the lock on the root directory. The daemons' logic is in worker/daemon.py and
+manager/daemon.py. Only this package imports both, and each only in its own process.
 """
 
 from __future__ import annotations
@@ -35,14 +35,14 @@ from shoal.supervisor import ManagerSupervisor
 
 log = structlog.get_logger()
 _PR_SET_PDEATHSIG = 1
-_MAX_IDENTITY_LINE = 1 << 20  # bytes of an identity in one line, certificates included
-# Volumes, layers and containers' files have the modes that containers need, set-uid programs too: nobody else gets near them.
+_MAX_IDENTITY_LINE = 1 << 20  # bytes of one encoded identity, including certificates
+# Volumes, layers and container files keep the modes that containers need, including setuid, so other users must not reach them.
 _ROOT_MODE = 0o710
-_STATE_MODE = 0o711  # the API's socket lies there, for a group
+_STATE_MODE = 0o711  # a group needs access to the API socket in it
 
 
 def main(argv: Sequence[str]) -> int:
-    """`shoald …`: run the node daemon until SIGTERM or SIGINT. Exit code 1 and a sentence where it cannot run."""
+    """Run `shoald` until SIGTERM or SIGINT. Print an error and return 1 if it cannot run."""
     try:
         settings, check = load_settings(argv)
         mask_arguments()
@@ -52,7 +52,7 @@ def main(argv: Sequence[str]) -> int:
             return 0
         if os.geteuid() != 0:
             raise ShoalError("shoald needs root: it creates namespaces, mounts and network interfaces")
-        os.umask(0o022)  # a stricter one would hide files and folders from containers' users
+        os.umask(0o022)  # a stricter umask would hide files from container users
         configure(settings.log_level, "shoald")
         limits.configure_limits(settings.limits)
         _raise_nofile_limit()
@@ -72,25 +72,26 @@ def main(argv: Sequence[str]) -> int:
 
 
 def _raise_nofile_limit() -> None:
-    """As many as the machine allows: each container and each connection takes some. Containers have limits of their own."""
+    """Raise the open file limit to the hard limit, as every container and connection needs some. Containers have their own limits."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
 
 
 def manager_main(argv: Sequence[str]) -> int:
-    """The child: `python -m shoal manager SETTINGS-FILE PARENT`. Ends with its parent, however that ends."""
+    """Run the manager child: `python -m shoal manager SETTINGS-FILE PARENT`. It exits when its parent does, for any reason."""
     from common.identity.start import decode as decode_start
     from manager.daemon import run
 
     _enable_gc()
     memory.limit_malloc_arenas()
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
-    if os.getppid() != int(argv[1]):  # it ended before it could be watched
+    if os.getppid() != int(argv[1]):  # the parent exited before the death signal was set
         return 0
     settings = decode(Path(argv[0]).read_bytes())
     configure(settings.log_level, "manager")
     limits.configure_limits(settings.limits)
-    with open(sys.stdin.fileno(), "rb", buffering=0, closefd=False) as unbuffered:  # the next lines are for _updates
+    # leave later lines for _read_identity_updates
+    with open(sys.stdin.fileno(), "rb", buffering=0, closefd=False) as unbuffered:
         line = unbuffered.readline()
     if not line:
         return 0
@@ -104,7 +105,7 @@ def manager_main(argv: Sequence[str]) -> int:
 
 
 def _enable_gc() -> None:
-    """Begin with garbage collection, but for the modules: they stay."""
+    """Enable garbage collection, excluding the objects that imports created, which live forever."""
     gc.freeze()
     gc.enable()
 
@@ -126,7 +127,7 @@ async def _run_node(settings: Settings, file: IdentityFile, identity: Identity) 
 
 
 async def _read_identity_updates() -> AsyncIterator[Identity]:
-    """The identities that the parent tells of while the manager runs."""
+    """Yield the updated identities that the parent sends on stdin."""
     from common.identity.start import decode as decode_start
 
     reader = asyncio.StreamReader(limit=_MAX_IDENTITY_LINE)
@@ -136,7 +137,7 @@ async def _read_identity_updates() -> AsyncIterator[Identity]:
 
 
 async def _run_until_signal(work: Awaitable[None]) -> None:
-    """Run `work`; SIGTERM and SIGINT cancel it, which is its clean stop."""
+    """Run `work`. SIGTERM and SIGINT cancel it, which is a clean shutdown."""
     task = asyncio.ensure_future(work)
     stopping = False
 
@@ -161,7 +162,7 @@ async def _run_until_signal(work: Awaitable[None]) -> None:
 
 
 def _raise_user_error(group: BaseExceptionGroup[BaseException]) -> None:
-    """Raise the first error that is a sentence for a user; else the group itself, loudly."""
+    """Raise the first ShoalError in `group`, which has a user-facing message, or otherwise the group itself."""
     for error in leaf_exceptions(group):
         if isinstance(error, ShoalError):
             raise error
@@ -170,15 +171,15 @@ def _raise_user_error(group: BaseExceptionGroup[BaseException]) -> None:
 
 @contextmanager
 def _lock_directory(name: str, folder: Path, mode: int) -> Iterator[None]:
-    """Hold the folder as its only daemon, with this mode whoever made it.
+    """Lock a directory for this daemon's exclusive use and set its mode, even if it already exists.
 
-    Raises Conflict where another has it, Unavailable where it cannot be used.
+    Raises Conflict if another daemon holds the lock, and Unavailable if the directory is unusable.
     """
     try:
         folder.mkdir(parents=True, exist_ok=True, mode=mode)
         folder.chmod(mode)
         lock = open(folder / "lock", "w")  # noqa: SIM115 - closed below
-        os.fchmod(lock.fileno(), 0o600)  # who may open it may hold it, and so keep the daemon from starting
+        os.fchmod(lock.fileno(), 0o600)  # anyone who can open it could lock it and block the daemon
     except OSError as error:
         raise Unavailable(
             f"the {name} folder {folder} cannot be used ({error.strerror}): choose another one by --{name}"

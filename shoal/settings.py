@@ -1,6 +1,6 @@
-"""Where settings come from: defaults, then the TOML file, then SHOAL_… environment variables, then flags; the last one wins.
+"""Loads the daemon's settings. In increasing precedence: defaults, the TOML file, SHOAL_… environment variables, flags.
 
-One table serves all three, so `--log-level debug`, `log-level = "debug"` and `SHOAL_LOG_LEVEL=debug` mean the same.
+All sources share one schema, so `--log-level debug`, `log-level = "debug"` and `SHOAL_LOG_LEVEL=debug` are equivalent.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from common.version import VERSION
 from common.webpages import is_loopback
 
 DEFAULT_CONFIG_FILE = Path("/etc/shoal/shoald.toml")
-_CACHE_NAME_PATTERN = re.compile(r"[a-z0-9]+([._-][a-z0-9]+)*")  # the first part of its repositories' names
+_CACHE_NAME_PATTERN = re.compile(r"[a-z0-9]+([._-][a-z0-9]+)*")  # becomes the first component of its repository names
 _HOSTNAME_PATTERN = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9.:-]{0,252}|::[a-fA-F0-9:.]*")
-_MAX_SOCKET_PATH = 107  # bytes: unix(7), sun_path without its final zero
+_MAX_SOCKET_PATH = 107  # bytes of sun_path without the trailing NUL: unix(7)
 _LOG_DRIVERS = ("json-file", "local", "none", "syslog", "journald", "fluentd", "gelf")
 SETTING_HELP = {
     "root": "folder of all durable state",
@@ -103,7 +103,7 @@ SETTING_HELP = {
 
 
 def load_settings(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> tuple[Settings, bool]:
-    """(settings, check only) from the command line, the environment and the file. Raises InvalidArgument."""
+    """Return the settings from all sources and whether --check was given. Raises InvalidArgument."""
     known = build_parser()
     given, unknown = known.parse_known_args(argv)
     if unknown and not unknown[0].startswith("-"):
@@ -153,7 +153,7 @@ def build_parser() -> argparse.ArgumentParser:
 
 def _argparse_options(field: msgspec.structs.FieldInfo) -> dict[str, Any]:
     if field.type is bool:
-        return {"nargs": "?", "const": "true"}  # the flag alone switches it on
+        return {"nargs": "?", "const": "true"}  # the bare flag means true
     return {"action": "append"} if _is_list(field) or _is_map(field) else {}
 
 
@@ -179,7 +179,7 @@ def _suggestion(word: str, known: Collection[str]) -> str:
 
 
 def _from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
-    """SHOAL_LABELS=a=1,b=2: lists and maps are separated by commas."""
+    """Read the SHOAL_… variables. Lists and maps are comma-separated, as in SHOAL_LABELS=a=1,b=2."""
     values: dict[str, Any] = {}
     for field in msgspec.structs.fields(Settings):
         text = environ.get(f"SHOAL_{field.name.upper()}")
@@ -217,7 +217,7 @@ def _parse_key_value(name: str, text: str) -> tuple[str, str]:
 
 
 def validate_settings(settings: Settings) -> Settings:
-    """Return the settings when a daemon can start with them. Raises InvalidArgument with what is wrong and what to do."""
+    """Return the settings if a daemon can start with them. Raises InvalidArgument with the problem and its fix."""
     for host in settings.hosts:
         _check_host(host, settings)
     if settings.dashboard and not any(host.startswith("tcp://") for host in settings.hosts):
@@ -230,7 +230,7 @@ def validate_settings(settings: Settings) -> Settings:
     for name in settings.tls_names:
         if not _HOSTNAME_PATTERN.fullmatch(name):
             raise InvalidArgument(f"invalid tls name {name!r}: a host name or an address without a port is needed")
-    if settings.root == Path("/"):  # it is closed for all others
+    if settings.root == Path("/"):  # the daemon makes its root inaccessible to other users
         raise InvalidArgument("root is a folder of Shoal's own, not /: choose another one by --root")
     needs.check_requirements(settings)
     group_id(settings.group)
@@ -304,7 +304,7 @@ def _check_store(settings: Settings) -> None:
 
 
 def _check_registry(settings: Settings) -> None:
-    """Nobody beyond this machine reaches the registry without TLS and an account."""
+    """Validate the registry settings. Listening beyond loopback requires TLS and authentication."""
     for text in settings.registry_caches:
         name, equals, url = text.partition("=")
         if not _CACHE_NAME_PATTERN.fullmatch(name) or (equals and not url.startswith(("https://", "http://"))):
@@ -316,7 +316,7 @@ def _check_registry(settings: Settings) -> None:
     for name in ("registry_users", "registry_cert", "registry_key"):
         shown = name.replace("_", "-")
         if name == "registry_users" and not settings.registry_users and is_in_cluster(settings.root):
-            continue  # the cluster's users have accounts
+            continue  # the cluster's users can authenticate
         if not getattr(settings, name):
             raise InvalidArgument(f"a registry that listens beyond loopback needs TLS and accounts: give --{shown} too")
         if not Path(getattr(settings, name)).is_file():

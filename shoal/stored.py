@@ -1,7 +1,7 @@
-"""The format of what lies below the root folder: a daemon reads its own and older ones, and changes nothing of a newer one.
+"""Versions the on-disk format of the root directory. A daemon reads its own and older formats, and never modifies a newer one.
 
-Raise FORMAT with a change after which an older version would misread or lose something of any file there, and keep reading what
-tests/data/ has of each release.
+Increment FORMAT_VERSION for any change that would make an older release misread or lose data. The data of every release in
+tests/data/ must stay readable.
 """
 
 from __future__ import annotations
@@ -20,18 +20,19 @@ log = structlog.get_logger()
 
 
 class FormatStamp(msgspec.Struct, frozen=True):
-    """`shoal`: the version that wrote there last."""
+    """Records the format version and, in `shoal`, the release that last wrote to the directory."""
 
     format: int = FORMAT_VERSION
-    shoal: str = "0.1.0"  # which wrote no stamp
+    shoal: str = "0.1.0"  # the release that wrote no stamp
 
 
 def check_data_format(root: Path) -> None:
-    """Compare the folder's stamp with this version, and renew it. Raises Conflict where a newer format is there."""
+    """Check the directory's format stamp and update it. Raises Conflict if the format is newer than this release supports."""
     path = root / "format.json"
     try:
         found: FormatStamp | None = msgspec.json.decode(path.read_bytes(), type=FormatStamp)
-    except (FileNotFoundError, msgspec.MsgspecError):  # torn by a power cut: what is there was read until then
+    # missing, or corrupted by a power failure; the data was readable until then
+    except (FileNotFoundError, msgspec.MsgspecError):
         found = FormatStamp() if (root / "swarm").exists() else None
     if found is not None and found.format > FORMAT_VERSION:
         raise Conflict(
@@ -44,5 +45,5 @@ def check_data_format(root: Path) -> None:
         log.info("the data of another version is used as it is", written_by=found.shoal, version=VERSION)
     try:
         write_file(path, msgspec.json.encode(now))
-    except OSError as error:  # a full disk keeps no daemon from its containers
+    except OSError as error:  # a full disk must not keep the daemon from managing its containers
         log.warning("the format of the root folder could not be noted", error=str(error))

@@ -1,6 +1,6 @@
-"""Keeps the manager child running while the node's identity asks for one, and starts it again when it dies.
+"""Runs the manager as a child process while the node's identity calls for one, and restarts it if it dies.
 
-What the manager is to be reaches it on its standard input, so that no key is on disk or among the arguments.
+The manager receives its identity on stdin, so that no key is passed through a file or the arguments.
 """
 
 from __future__ import annotations
@@ -20,15 +20,13 @@ from common.settings import Settings
 from common.within import wait_event
 
 log = structlog.get_logger()
-_RESTART_BACKOFF = 0.5, 10.0  # seconds until a manager that keeps dying starts again: at first, at most
-_HANDOVER_TIMEOUT = (
-    5.0  # seconds that a manager may take to make way for another one: it survives worse ends than a kill
-)
-_BACKOFF_RESET_UPTIME = 60.0  # seconds after which a manager counts as one that did not die at once
+_RESTART_BACKOFF = 0.5, 10.0  # seconds: initial, maximum
+_HANDOVER_TIMEOUT = 5.0  # seconds for a manager to exit when it is replaced; killing it is safe
+_BACKOFF_RESET_UPTIME = 60.0  # seconds of running after which the restart backoff resets
 
 
 class ManagerSupervisor:
-    """`want` says what shall run, `run` sees to it until it is cancelled."""
+    """Supervises the manager process. `set_desired` sets the desired state, and `run` enforces it until canceled."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -37,23 +35,23 @@ class ManagerSupervisor:
         self._idle = asyncio.Event()
         self._idle.set()
         self._backoff = Backoff(*_RESTART_BACKOFF)
-        self._stdin: asyncio.StreamWriter | None = None  # of the child that runs
+        self._stdin: asyncio.StreamWriter | None = None  # of the running child
 
     def set_desired(self, start: ManagerStart | None) -> None:
-        """Let a manager run as `start` says, anew if one runs already; None: let none run."""
+        """Run a manager as `start` specifies, restarting any running one. None stops the manager."""
         self._desired = start
         self._backoff.reset()
         self._changed.set()
 
     def update(self, identity: Identity) -> None:
-        """Tell the manager that runs, and every later one, of a new certificate, new roots or new managers."""
+        """Pass a new certificate, root CAs or manager list to the running manager and all later ones."""
         if self._desired is not None:
             self._desired = replace(self._desired, identity=identity)
         if self._stdin is not None:
             self._stdin.write(encode_update(identity))
 
     async def wait_stopped(self) -> None:
-        """After `want(None)`: return once no manager runs."""
+        """Wait until no manager is running. Call after `set_desired(None)`."""
         await self._idle.wait()
 
     async def run(self) -> None:
@@ -65,13 +63,13 @@ class ManagerSupervisor:
                 continue
             try:
                 await self._run_child(start)
-            except OSError as error:  # the machine has no room for another process
+            except OSError as error:  # the host lacks the resources for another process
                 self._idle.set()
                 log.error("the manager cannot be started, trying again", error=str(error), delay=self._backoff.delay)
                 await self._wait_before_restart()
 
     async def _run_child(self, start: ManagerStart) -> None:
-        """One child, until it ends or something else is wanted."""
+        """Run one child until it exits or the desired state changes."""
         clock = asyncio.get_running_loop().time
         began = clock()
         self._idle.clear()
@@ -93,7 +91,7 @@ class ManagerSupervisor:
         await self._wait_before_restart()
 
     async def _wait_before_restart(self) -> None:
-        """Longer each time, but not where something else is wanted."""
+        """Wait with exponential backoff, returning early if the desired state changes."""
         await wait_event(self._backoff.next_delay(), self._changed)
 
     async def _spawn(self, start: ManagerStart) -> asyncio.subprocess.Process:
@@ -102,7 +100,8 @@ class ManagerSupervisor:
         process = await asyncio.create_subprocess_exec(*command, stdin=asyncio.subprocess.PIPE)
         assert process.stdin is not None
         if self._desired is start:
-            self._desired = replace(start, force_new=False)  # once only: a later start must not force anything
+            # apply it only once: a restart must not force a new cluster
+            self._desired = replace(start, force_new=False)
         self._stdin = process.stdin
         self._stdin.write(encode(start))
         return process

@@ -1,4 +1,4 @@
-"""Settings shared by all tests, and the order in which tests run."""
+"""Configures settings shared by all tests, and the order in which tests run."""
 
 import gc
 import os
@@ -17,13 +17,13 @@ from common import asyncio311
 
 asyncio311.patch_asyncio()
 
-# How long an example takes depends on what else the machine does. A run has the examples of the run before; others come with
-# --hypothesis-profile=others.
+# Deadlines are off because timing depends on machine load. Examples are the same in every run by default; use
+# --hypothesis-profile=others for random ones.
 settings.register_profile("others", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("same", settings.get_profile("others"), derandomize=True, database=None)
 settings.load_profile("same")
 
-# A logged exception with all its local variables, framed and in colours, takes half a second.
+# Rendering an exception with locals, frames and colors takes half a second.
 _plain = structlog.dev.ConsoleRenderer(colors=False, exception_formatter=structlog.dev.plain_traceback)
 structlog.configure(processors=[*structlog.get_config()["processors"][:-1], _plain])
 
@@ -31,7 +31,7 @@ structlog.configure(processors=[*structlog.get_config()["processors"][:-1], _pla
 if os.access("/dev/shm", os.W_OK):
     os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", "/dev/shm")
 
-# What a file starts costs more than what it looks at: chaos and kills, a lab of hosts, a team of daemons, a daemon.
+# Setup dominates a test file's run time. Most expensive first: chaos and kill runs, a lab, a cluster of daemons, one daemon.
 _EXPENSIVE_MODULES = (
     "chaos.run",
     "joins.run",
@@ -45,7 +45,7 @@ _EXPENSIVE_MODULES = (
 
 @pytest.fixture
 def open_path() -> Iterator[Path]:
-    """A folder that other users may enter. Those above `tmp_path` are closed again by each run that begins."""
+    """Provide a directory that other users can enter. Each new pytest run makes the parents of `tmp_path` private again."""
     with TemporaryDirectory(prefix="shoal-open-") as folder:
         os.chmod(folder, 0o755)
         yield Path(folder)
@@ -73,7 +73,7 @@ def _shuffle_key(seed: int, name: str) -> float:
 
 
 def pytest_collection_finish() -> None:
-    """What is loaded by now stays: the garbage collector need not look at it after every few tests."""
+    """Exclude everything loaded so far from garbage collection, which would otherwise rescan it every few tests."""
     gc.freeze()
 
 

@@ -1,6 +1,7 @@
-"""The worker: puts its parts together, serves the Engine API and keeps the session with a manager.
+"""Wires the worker's components together, serves the Engine API and maintains the session with a manager.
 
-Starting is recovery: each part first looks at what is really there. Stopping touches no container, unless the machine goes down.
+Startup doubles as crash recovery: each component first inspects the actual state of the host. Shutdown leaves containers running,
+unless the host itself is shutting down.
 """
 
 from __future__ import annotations
@@ -167,7 +168,7 @@ async def run(settings: Settings, membership: Membership) -> None:
 
 @asynccontextmanager
 async def _open_engine(settings: Settings, manager: ManagerApi, membership: Membership) -> AsyncIterator[Engine]:
-    """All parts, started in the order in which they need each other, closed in reverse."""
+    """Start the engine's components in dependency order, and close them in reverse order on exit."""
     events, managers = EventBus(), RetryingManagerClient(manager, membership)
     parts = Engine(
         settings=settings,
@@ -215,7 +216,7 @@ def local_only_routes(
     saving: BackupService,
     copies: VolumeReplicator,
 ) -> list[web.RouteDef]:
-    """Those that other nodes' daemons do not reach, whatever they are for."""
+    """Return the routes that only the local API serves. They are not exposed to other nodes through the tunnel."""
     own = saving.backups
 
     def render_volume_metrics() -> bytes:

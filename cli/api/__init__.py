@@ -1,1 +1,1 @@
-"""The Docker Engine REST API as a client sees it, on a small HTTP/1.1 client of its own."""
+"""Provides a small, synchronous HTTP/1.1 client for the Docker Engine REST API."""

@@ -1,6 +1,6 @@
-"""The client: one request per connection, JSON in and out, streams, and connections taken over.
+"""Implements the API client: JSON calls, streams and hijacked connections, with one connection per request.
 
-Paths carry no API version unless one is asked for (DOCKER_API_VERSION), so the daemon answers in its newest.
+Paths carry no API version unless DOCKER_API_VERSION is set, so the daemon responds in its newest version.
 """
 
 from __future__ import annotations
@@ -24,11 +24,14 @@ USER_AGENT = "shoal"
 _UNKNOWN_ENDPOINT_MESSAGE = (
     "this daemon does not know the command: it is not Shoal's, or of an earlier release, to be upgraded first"
 )
-_MIN_CHUNK_SIZE = 1 << 16  # bytes of a body that are worth being sent by themselves
+_MIN_CHUNK_SIZE = 1 << 16  # minimum bytes per chunk of a streamed body, except the last
 
 
 class Client:
-    """Requests to one daemon. Every method raises ApiError (the daemon refused) and ConnectError (it is not there)."""
+    """Sends requests to one daemon.
+
+    Every request raises ApiError if the daemon rejects it, and ConnectError if the daemon is unreachable.
+    """
 
     def __init__(self, endpoint: Endpoint, version: str = "") -> None:
         self._endpoint = endpoint
@@ -36,12 +39,12 @@ class Client:
 
     @property
     def is_local(self) -> bool:
-        """Whether the daemon is on this machine: it listens on a UNIX socket."""
+        """Whether the daemon is reached over a UNIX socket, and therefore runs on this machine."""
         return bool(self._endpoint.path)
 
     @property
     def host(self) -> str:
-        """The daemon's machine, as one reaches it from here."""
+        """The daemon's hostname, as seen from this machine."""
         return self._endpoint.host or "localhost"
 
     def get(self, path: str, **query: Any) -> Any:
@@ -63,7 +66,7 @@ class Client:
         kind: str = "",
         headers: Mapping[str, str] | None = None,
     ) -> Response:
-        """Send a request and leave the answer's body to the caller, who closes it. An iterable body goes out in chunks."""
+        """Send a request and return the unread response, which the caller must close. An iterable body uses chunked encoding."""
         connection = connect(self._endpoint)
         try:
             more = "".join(f"{name}: {value}\r\n" for name, value in (headers or {}).items())
@@ -80,7 +83,7 @@ class Client:
         return response
 
     def hijack(self, path: str, body: Any = None, **query: Any) -> Connection:
-        """POST, and take the connection over once the daemon has switched it to raw bytes."""
+        """Send a POST request and return the connection after the daemon has upgraded it to a raw stream."""
         data = b"" if body is None else encode(body)
         connection = connect(self._endpoint)
         try:
@@ -118,7 +121,7 @@ class Client:
 
 
 def _check_status(response: Response, path: str) -> None:
-    """Raises ApiError, with a sentence where the daemon has no such endpoint of Shoal's own."""
+    """Raise ApiError for an error status, with an upgrade hint if the daemon lacks a Shoal-specific endpoint."""
     try:
         response.raise_for_status()
     except ApiError as error:
@@ -128,7 +131,7 @@ def _check_status(response: Response, path: str) -> None:
 
 
 def _coalesce_chunks(pieces: Iterable[bytes]) -> Iterator[bytes]:
-    """Small pieces put together: each chunk costs both sides time, however short it is."""
+    """Merge small chunks, because each chunk has a fixed cost on both sides."""
     waiting = b""
     for piece in pieces:
         waiting += piece
@@ -140,7 +143,7 @@ def _coalesce_chunks(pieces: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def _send_body(connection: Connection, body: Body) -> ConnectError | None:
-    """Send the body. Where the daemon stopped reading, return the error: its answer may say why."""
+    """Send the body. Return the error instead of raising it if the daemon stops reading, because its response may explain why."""
     try:
         if isinstance(body, bytes):
             connection.send(body)

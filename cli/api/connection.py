@@ -1,4 +1,4 @@
-"""One connection to the daemon: connecting by UNIX socket, TCP or TLS, buffered reading, and what is said when it fails."""
+"""Opens buffered connections to the daemon over a UNIX socket, TCP or TLS."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ if TYPE_CHECKING:
 
 CONNECT_TIMEOUT = 10.0  # seconds
 MAX_LINE_LENGTH = 64 * 1024
-_SYSTEMD_RUN_DIR = "/run/systemd/system"  # is there where systemd is the machine's init: sd_booted(3)
+_SYSTEMD_RUN_DIR = "/run/systemd/system"  # exists if systemd is the init system; see sd_booted(3)
 
 
 class Connection:
-    """A connected socket with a read buffer. `sock` is open to callers that took the connection over."""
+    """Wraps a connected socket with a read buffer. Callers that hijack the connection may use `sock` directly."""
 
     def __init__(self, sock: plain_socket, endpoint: Endpoint) -> None:
         self.sock = sock
@@ -36,14 +36,14 @@ class Connection:
             raise self._connection_error(error) from None
 
     def read_some(self, limit: int = 256 * 1024) -> bytes:
-        """Whatever has arrived, at most `limit` bytes; b"" at the end."""
+        """Return up to `limit` bytes as soon as any are available, or b"" at EOF."""
         if self._buffer:
             data, self._buffer = self._buffer[:limit], self._buffer[limit:]
             return data
         return self._receive(limit)
 
     def read_line(self) -> bytes:
-        """The next line without its end. Raises ConnectError where the connection ends first."""
+        """Return the next line without its terminator. Raises ConnectError on a premature EOF."""
         while b"\n" not in self._buffer:
             if len(self._buffer) > MAX_LINE_LENGTH:
                 raise ConnectError(f"the answer of {self._endpoint.url} is not HTTP: a line has no end")
@@ -61,7 +61,7 @@ class Connection:
             raise self._connection_error(error) from None
 
     def take_buffered(self) -> bytes:
-        """What was read beyond the last line, given away once."""
+        """Return and clear the bytes that were buffered but not consumed."""
         data, self._buffer = self._buffer, b""
         return data
 
@@ -81,7 +81,7 @@ class Connection:
 
 
 def connect(endpoint: Endpoint) -> Connection:
-    """Connect, or raise ConnectError with what to do next."""
+    """Connect to the daemon. Raises ConnectError with a hint about the next step."""
     try:
         sock = _connect_unix(endpoint.path) if endpoint.path else _connect_tcp(endpoint)
     except PermissionError:
@@ -98,7 +98,7 @@ def connect(endpoint: Endpoint) -> Connection:
 
 
 def _connect_unix(path: str) -> plain_socket:
-    """Without the module `socket`, which loads more than most commands need."""
+    """Connect to a UNIX socket without importing `socket`, which is slow to load."""
     sock = plain_socket(AF_UNIX, SOCK_STREAM)
     try:
         sock.connect(path)
@@ -130,7 +130,7 @@ def _wrap_tls(sock: socket.socket, host: str, tls: TlsConfig) -> socket.socket:
 
 
 def tls_context(tls: TlsConfig) -> ssl.SSLContext:
-    """Raises OSError, ssl.SSLError."""
+    """Create the client's TLS context. Raises OSError or ssl.SSLError."""
     import ssl
 
     from common import trust

@@ -1,6 +1,6 @@
-"""JSON for the daemon and from it, by the C half of Python's own package.
+"""Encodes and decodes JSON with the standard library's C accelerator.
 
-The package `json` loads the regular expressions first, which takes longer than most commands do.
+Importing `json` also imports `re`, which takes longer than most commands run.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _JSON_WHITESPACE = " \t\r\n"
 
 
 class _ScannerSettings:
-    """What the scanner asks its decoder for: those of json.loads."""
+    """Supplies the decoder settings that the C scanner reads. They match `json.loads`."""
 
     strict = True
     object_hook = object_pairs_hook = None
@@ -27,7 +27,7 @@ _scan = make_scanner(_ScannerSettings())  # type: ignore[arg-type]
 
 
 def decode(data: bytes) -> Any:
-    """One document, as json.loads reads it. Raises ValueError."""
+    """Parse one JSON document, like `json.loads`. Raises ValueError."""
     text = data.decode().strip(_JSON_WHITESPACE)
     try:
         found, end = _scan(text, 0)
@@ -39,7 +39,7 @@ def decode(data: bytes) -> Any:
 
 
 def encode(value: Any) -> bytes:
-    """What a request holds: texts, numbers, lists, and maps by texts."""
+    """Serialize a request body made of scalars, lists and dicts with string keys."""
     return _serialize(value).encode()
 
 
@@ -58,5 +58,5 @@ def _serialize(value: Any) -> str:
 
 
 def quote_json_string(text: str) -> str:
-    """A text as JSON has it, letters beyond ASCII as they are."""
+    """Return `text` as a JSON string literal, without escaping non-ASCII characters."""
     return encode_basestring(text)

@@ -1,12 +1,12 @@
-"""How a command fails: errors that carry the sentence for the user and the exit code of the process.
+"""Defines the errors that end a command. Each carries a message for the user and an exit code.
 
-    CliError         1    what the user asked for cannot be done
-    ├── ApiError     1    the daemon refused ("Error response from daemon: …")
-    ├── ConnectError 1    no daemon could be reached
-    └── Silent       n    all was said already; only the exit code is left
+    CliError         1    the command cannot be carried out
+    ├── ApiError     1    the daemon rejected a request ("Error response from daemon: …")
+    ├── ConnectError 1    the daemon is unreachable
+    └── SilentExit   n    all output is already printed; only the exit code remains
 
-Exit codes follow Docker's: 125 a daemon's refusal in `run` and misused flags, 126 and 127 a command that cannot be
-executed or found, 130 Ctrl-C, else 1. Wrong usage is a UsageError (cli/flags/grammar.py).
+Exit codes follow Docker's: 125 for a daemon error in `run` and for misused flags, 126 and 127 for a command that cannot be
+executed or found, 130 for Ctrl-C, and otherwise 1. Incorrect usage raises UsageError (cli/flags/grammar.py).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ EXIT_INTERRUPTED = 130
 
 
 class CliError(Exception):
-    """Base of all failures; `exit_code` is the process's."""
+    """Base class for command failures. The process exits with `exit_code`."""
 
     def __init__(self, message: str, exit_code: int = 1) -> None:
         super().__init__(message)
@@ -27,7 +27,10 @@ class CliError(Exception):
 
 
 class ApiError(CliError):
-    """The daemon's refusal; `reason` is its own sentence, `status` the HTTP status, `answer` all of the body where that is JSON."""
+    """The daemon rejected a request.
+
+    `reason` is the daemon's message, `status` the HTTP status, and `response_body` the decoded body if it is JSON.
+    """
 
     def __init__(self, status: int, reason: str, exit_code: int = 1, answer: object = None) -> None:
         super().__init__(f"Error response from daemon: {reason}", exit_code)
@@ -37,7 +40,7 @@ class ApiError(CliError):
 
 
 class ConnectError(CliError):
-    """The daemon cannot be reached, or the connection broke."""
+    """The daemon is unreachable, or the connection was lost."""
 
 
 class SilentExit(CliError):

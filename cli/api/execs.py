@@ -1,4 +1,4 @@
-"""Commands in containers, as all who run one need it."""
+"""Retrieves the exit code of an exec."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ EXEC_EXIT_TIMEOUT = 2.0  # seconds
 
 
 def wait_exec_exit_code(client: Client, exec_id: str) -> int:
-    """The command's code. Its streams can end a moment before its end is noted."""
+    """Return an exec's exit code, polling briefly because its streams can close before the daemon records the exit."""
     deadline = time.monotonic() + EXEC_EXIT_TIMEOUT
     while True:
         found = client.get(object_path("exec", exec_id, "json"))

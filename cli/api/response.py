@@ -1,4 +1,4 @@
-"""An HTTP answer: its head, and its body as bytes, chunks or a stream of JSON documents."""
+"""Parses HTTP responses and reads their bodies as bytes, chunks or a stream of JSON documents."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ if TYPE_CHECKING:
 
 
 class Response:
-    """An answer whose body is read on demand; close it, or use it as a context."""
+    """Represents a response whose body is read on demand. Close it, or use it as a context manager."""
 
     def __init__(self, connection: Connection, method: str = "GET") -> None:
-        """Read the head. Raises ConnectError where it is no HTTP."""
+        """Read the status line and headers. Raises ConnectError if they are not HTTP."""
         self.connection = connection
         self._method = method
         self.status, self.reason = _parse_status_line(connection.read_line())
         self.headers = _read_headers(connection)
 
     def chunks(self) -> Iterator[bytes]:
-        """The body piece by piece, as it arrives."""
+        """Yield the body in chunks as they arrive."""
         if self._method == "HEAD" or self.status in (101, 204, 304):
             return iter(())
         if "chunked" in self.headers.get("transfer-encoding", "").lower():
@@ -38,7 +38,7 @@ class Response:
         return b"".join(self.chunks())
 
     def json(self) -> Any:
-        """The decoded body, None where it is empty."""
+        """Return the decoded body, or None if it is empty."""
         data = self.read()
         try:
             return decode(data) if data.strip() else None
@@ -46,7 +46,7 @@ class Response:
             raise ApiError(self.status, f"the answer is not JSON: {data[:200]!r}") from None
 
     def iter_json(self) -> Iterator[Any]:
-        """The JSON documents of a stream, each as soon as it is complete."""
+        """Yield each JSON document of a streamed body as soon as it is complete."""
         import codecs
         import json
 
@@ -63,7 +63,7 @@ class Response:
                 yield document
 
     def raise_for_status(self) -> None:
-        """Raise ApiError with the daemon's sentence for a status of 400 and above."""
+        """Raise ApiError with the daemon's message if the status is 400 or higher."""
         if self.status >= 400:
             try:
                 raise self._read_error()

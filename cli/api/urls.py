@@ -1,4 +1,4 @@
-"""Request targets: paths with quoted names, query strings as the Engine API reads them."""
+"""Builds URL paths and query strings for the Engine API."""
 
 from __future__ import annotations
 
@@ -18,17 +18,20 @@ def quote(text: str, safe: bytes = b"") -> str:
 
 
 def object_path(kind: str, name: str, action: str = "") -> str:
-    """The path of one object: item("containers", "web", "json") → "/containers/web/json"."""
+    """Return an object's path: object_path("containers", "web", "json") → "/containers/web/json"."""
     return _build_path(kind, name, action, b":")
 
 
 def image_api_path(name: str, action: str = "") -> str:
-    """The path of one image; its name may hold slashes."""
+    """Return an image's path. Slashes in the name are not escaped."""
     return _build_path("images", name, action, b"/:@")
 
 
 def with_query(path: str, query: Mapping[str, Any]) -> str:
-    """Join path and query: None and empty maps are left out, booleans become 1 and 0, maps JSON, lists repeat their name."""
+    """Append a query string to `path`.
+
+    None and empty dicts are omitted, booleans become 1 and 0, dicts become JSON, and lists repeat the parameter.
+    """
     pairs = [
         f"{quote(name)}={quote(_format_query_value(value))}"
         for name, given in query.items()

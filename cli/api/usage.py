@@ -1,4 +1,4 @@
-"""What nodes and tasks use now, as all nodes tell it together."""
+"""Fetches the current resource usage of the cluster's nodes and tasks."""
 
 from __future__ import annotations
 
@@ -9,12 +9,14 @@ from cli.api.client import Client
 
 USAGE_PATH = "/shoal/v1/cluster/usage"
 NODES, DISKS, TASKS = KINDS = ("nodes", "disks", "tasks")
-_MAX_SAMPLES = 4  # of which the first has no rates yet; busy nodes may miss some
+_MAX_SAMPLES = 4  # the first sample has no rates, and busy nodes may miss some
 
 
 def fetch_cluster_usage(client: Client, kind: str, wanted: Collection[str]) -> dict[str, dict[str, list[float]]]:
-    """Figures by kinds and ids, until all of a kind that are `wanted` are known. Of nodes and tasks: processors in use and bytes of memory,
-    first; of disks: bytes that are used and free."""
+    """Return usage by kind and ID, sampling until all `wanted` IDs of `kind` have reported or the sample limit is reached.
+
+    For nodes and tasks, the first two values are CPUs in use and bytes of memory. For disks, they are bytes used and bytes free.
+    """
     found: dict[str, dict[str, list[float]]] = {name: {} for name in KINDS}
     with client.stream("GET", USAGE_PATH) as response:
         for line in islice(response.iter_json(), _MAX_SAMPLES):

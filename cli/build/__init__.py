@@ -1,1 +1,1 @@
-"""What `shoal build` sends: the context as an archive, wherever it comes from, and secrets."""
+"""Prepares and sends build requests: contexts, secrets and SSH agent forwarding."""

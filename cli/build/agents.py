@@ -1,6 +1,7 @@
-"""SSH agents for RUN --mount=type=ssh: the user's own, or one that is started for keys. The build talks to them, and gets no key.
+"""Forwards SSH agents for RUN --mount=type=ssh, so that a build can use keys without receiving them.
 
-The daemon cannot call a client. So one connection to it waits for each agent, and when the build speaks on it, the next one is opened.
+An agent is either an existing one or a temporary one started for the given key files. The daemon cannot connect to a client, so
+the client keeps one idle connection open per agent and opens the next as soon as the build uses it.
 """
 
 from __future__ import annotations
@@ -19,13 +20,13 @@ from cli.api.connection import Connection
 from cli.api.errors import CliError
 
 _AGENT_PATH = "/shoal/v1/build/agent"
-# It ends with its command, and that with our end of the pipe: also when we are killed.
+# The agent is killed when `cat` sees our end of the pipe close, which also happens if this process is killed.
 _ADD_KEYS_SCRIPT = 'ssh-add -q -- "$@" </dev/null && echo && cat; ssh-agent -k >/dev/null'
-SshAgent = tuple[str, tuple[str, ...]]  # its id, and the paths of its socket or keys
+SshAgent = tuple[str, tuple[str, ...]]  # ID, and the paths of the socket or keys
 
 
 def parse_ssh_agent(text: str) -> SshAgent:
-    """ "default", "id=/path/of/a/socket" or "id=key,key". Raises ValueError."""
+    """Parse "default", "id=/path/to/socket" or "id=key,key". Raises ValueError."""
     id, _, paths = text.partition("=")
     if not id:
         raise ValueError(f"invalid SSH agent {text!r}: write default, or ID=PATH with the path of a socket or a key")
@@ -34,7 +35,7 @@ def parse_ssh_agent(text: str) -> SshAgent:
 
 @contextmanager
 def forward_ssh_agents(client: Client, build: str, agents: Iterable[SshAgent]) -> Iterator[None]:
-    """The build `build` can reach the agents while the block lasts. Raises CliError."""
+    """Forward the agents to the build with ID `build` for the duration of the block. Raises CliError."""
     with ExitStack() as stack:
         for id, paths in agents:
             offer = _AgentForwarder(client, {"build": build, "id": id}, _agent_socket_path(id, paths, stack))
@@ -44,7 +45,7 @@ def forward_ssh_agents(client: Client, build: str, agents: Iterable[SshAgent]) -
 
 
 def _agent_socket_path(id: str, paths: tuple[str, ...], stack: ExitStack) -> str:
-    """The path of the agent's socket."""
+    """Return the path of the agent's socket, starting an agent if `paths` are key files."""
     if not paths:
         if not (own := os.environ.get("SSH_AUTH_SOCK")):
             raise CliError(
@@ -58,7 +59,7 @@ def _agent_socket_path(id: str, paths: tuple[str, ...], stack: ExitStack) -> str
 
 @contextmanager
 def _temporary_agent(keys: tuple[str, ...]) -> Iterator[str]:
-    """An agent with these keys. Raises CliError."""
+    """Run a temporary agent that holds `keys`, and yield its socket path. Raises CliError."""
     with TemporaryDirectory(prefix="shoal-agent-") as folder:
         path = f"{folder}/agent"
         command = ["ssh-agent", "-a", path, "sh", "-c", _ADD_KEYS_SCRIPT, "sh", *keys]
@@ -90,7 +91,7 @@ def _temporary_agent(keys: tuple[str, ...]) -> Iterator[str]:
 
 
 class _AgentForwarder:
-    """One agent's."""
+    """Relays a build's connections to one SSH agent."""
 
     def __init__(self, client: Client, query: dict[str, str], path: str) -> None:
         self._client, self._query, self._path = client, query, path

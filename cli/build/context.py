@@ -1,4 +1,4 @@
-"""Where a build's context comes from: a folder, an archive, standard input, a git repository, an address to download from."""
+"""Opens a build context from a directory, an archive, standard input, a git repository or a URL."""
 
 from __future__ import annotations
 
@@ -35,8 +35,10 @@ _MAX_DOCKERFILE_SIZE = 16 << 20
 
 
 class BuildContext(NamedTuple):
-    """`body` is the archive, `dockerfile` the name of the Dockerfile in it; `folder`: what it is made of, where that is one of the user's
-    and nothing else."""
+    """Holds a build context as a tar stream (`body`) and the name of the Dockerfile in it.
+
+    `folder` is set only if the context consists of a single local directory.
+    """
 
     body: Iterator[bytes]
     dockerfile: str
@@ -50,8 +52,11 @@ def open_context(
     text: bytes | None = None,
     further: Mapping[str, ContextDirectory] = MappingProxyType({}),
 ) -> BuildContext:
-    """`stack` keeps what must be there while the body is read; `text` is a Dockerfile that lies nowhere; `further`: contexts that travel
-    in the same archive, by their folders in it. Raises CliError."""
+    """Open the build context at `place`. Raises CliError.
+
+    `stack` owns the resources needed while the body is read. `text` is an inline Dockerfile. `further` holds the additional
+    contexts that are sent in the same archive, keyed by their directory in it.
+    """
     if place == "-" and dockerfile == "-":
         raise CliError("invalid argument: can't use stdin for both build context and dockerfile")
     if place == "-":
@@ -76,7 +81,7 @@ def open_context(
 
 
 def clone_git_context(place: str, stack: ExitStack) -> Path | None:
-    """The folder with a git repository's files, there as long as `stack`; None where `place` means no repository. Raises CliError."""
+    """Clone `place` into a temporary directory owned by `stack`, or return None if it is not a git URL. Raises CliError."""
     if (source := _parse_git_source(place)) is None:
         return None
     from tempfile import TemporaryDirectory
@@ -90,7 +95,7 @@ def _context_from_directory(folder: ContextDirectory, further: Mapping[str, Cont
 
 
 def _context_from_stream(file: BinaryIO, dockerfile: str) -> BuildContext:
-    """An archive, or else the text of a Dockerfile."""
+    """Read a context from a stream that holds either an archive or a bare Dockerfile."""
     head = file.read(_SNIFF_SIZE)
     if not head:
         raise CliError("the context is empty: an archive or a Dockerfile is needed")
@@ -127,7 +132,7 @@ def _parse_git_source(place: str) -> GitSource | None:
 
 
 def _clone(source: GitSource, into: Path) -> Path:
-    """The context's folder."""
+    """Clone a repository, falling back to a full fetch if a shallow one fails, and return the context directory."""
     try:
         failure, listed = _run_git(ls_remote_command(source, into))
         if not failure and _run_git_commands(fetch_commands(source, into, listed, whole=False)):
@@ -145,12 +150,12 @@ def _clone(source: GitSource, into: Path) -> Path:
 
 
 def _run_git_commands(commands: list[list[str]]) -> str:
-    """What the first command that failed said; empty where all went well."""
+    """Run commands until one fails. Return its error message, or "" if all succeed."""
     return next(filter(None, (_run_git(command)[0] for command in commands)), "")
 
 
 def _run_git(command: list[str]) -> tuple[str, str]:
-    """Why it failed, or "", and what it wrote."""
+    """Run a git command and return (error message or "", stdout)."""
     try:
         done = subprocess.run(command, env=user_git_environment(), capture_output=True, text=True, check=False)
     except FileNotFoundError:
@@ -170,7 +175,7 @@ def _empty_directory(folder: Path) -> None:
 
 
 def _dockerfile_in_repo(top: Path, dockerfile: str) -> str:
-    """A Dockerfile of a repository is named from the context's folder, not from the current one."""
+    """Resolve a Dockerfile path against the cloned context instead of the working directory."""
     return str(top / dockerfile) if dockerfile else ""
 
 

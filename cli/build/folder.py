@@ -1,4 +1,4 @@
-"""A folder as a build's context: its files as a tar stream, without what its .dockerignore leaves out."""
+"""Packs a directory into a build context, honoring its .dockerignore."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from common.dockerignore import IgnoreMatcher, decode_dockerignore, parse_docker
 from common.errors import InvalidArgument
 
 DOCKERIGNORE = ".dockerignore"
-TAR_END = bytes(2 * tarfile.BLOCKSIZE)  # of an archive
+TAR_END = bytes(2 * tarfile.BLOCKSIZE)  # tar end-of-archive marker
 
 
 class DockerfileNotFound(CliError):
@@ -23,11 +23,13 @@ class DockerfileNotFound(CliError):
 
 
 class ContextDirectory:
-    """`dockerfile` is its path as given, from the current folder, None where the folder needs none; `text` its content where it lies
-    nowhere.
+    """Represents a local directory that is used as a build context.
 
-    `name` is the Dockerfile's in the archive. One that lies elsewhere is added under a name of its own, which the .dockerignore
-    of the archive then leaves out, so that no COPY meets it.
+    `dockerfile` is a path relative to the working directory, or None if the context needs no Dockerfile. `text` is the content of
+    an inline Dockerfile.
+
+    `dockerfile_name` is the Dockerfile's name in the archive. A Dockerfile from outside the directory is added under a random
+    name, which is also appended to the archive's .dockerignore so that COPY never picks it up.
     """
 
     def __init__(self, path: str, dockerfile: str | None = "", text: bytes | None = None) -> None:
@@ -59,12 +61,12 @@ class ContextDirectory:
             self.dockerfile_name = inside
 
     def _default_dockerfile(self) -> str:
-        """Docker takes a lower-case name too, where there is no other."""
+        """Return the default Dockerfile path. Like Docker, fall back to the lowercase name."""
         found = [os.path.join(self.root, name) for name in ("Dockerfile", "dockerfile")]
         return next((path for path in found if os.path.isfile(path)), found[0])
 
     def tar_members(self, below: str = "") -> Iterator[bytes]:
-        """An archive in pieces, without its end; `below` stands before each name. Raises CliError for a file that cannot be read."""
+        """Yield the tar stream without its end marker, prefixing each name with `below`. Raises CliError if a file is unreadable."""
         with tarfile.TarFile(fileobj=io.BytesIO(), mode="w") as archive:
             if self._external_dockerfile is not None:
                 ignore = f"{self._ignore_text.rstrip()}\n{self.dockerfile_name}\n{DOCKERIGNORE}\n"
@@ -79,7 +81,7 @@ class ContextDirectory:
                     raise CliError(f"cannot read {path}: {error.strerror or error}") from None
 
     def read_dockerfile(self) -> bytes:
-        """Its content. Raises CliError."""
+        """Return the Dockerfile's content. Raises CliError."""
         return (
             _read_file(os.path.join(self.root, self.dockerfile_name))
             if self._external_dockerfile is None
@@ -87,11 +89,17 @@ class ContextDirectory:
         )
 
     def walk(self) -> Iterator[tuple[str, str]]:
-        """(path, name) of what goes along. An excluded folder does not, even where something in it does. Raises CliError."""
+        """Yield (path, archive name) for each included entry. Raises CliError.
+
+        An excluded directory is omitted even if some of its contents are included.
+        """
         return self._walk(self.root, "")
 
     def builder_only_names(self) -> list[str]:
-        """Names of what goes along for the builder alone: it reads the folder's own .dockerignore, and hides them. Raises CliError."""
+        """Return the names that are sent only for the builder, which hides them because the directory's .dockerignore excludes them.
+
+        Raises CliError.
+        """
         path = os.path.join(self.root, DOCKERIGNORE)
         if self._external_dockerfile is not None or not os.path.isfile(path):
             return []
@@ -106,7 +114,7 @@ class ContextDirectory:
             raise CliError(error.message) from None
 
     def _walk(self, folder: str, below: str) -> Iterator[tuple[str, str]]:
-        """(path, name) of what goes along, folders before what is in them."""
+        """Yield (path, archive name) for each included entry, directories before their contents."""
         try:
             with os.scandir(folder) as found:
                 entries = sorted(found, key=lambda entry: entry.name)
@@ -121,7 +129,7 @@ class ContextDirectory:
                 yield from self._walk(entry.path, f"{name}/")
 
     def _is_included(self, name: str) -> bool:
-        """The Dockerfile and the .dockerignore always go along: the builder reads them."""
+        """Return whether an entry is sent. The Dockerfile and .dockerignore always are, because the builder reads them."""
         if name == DOCKERIGNORE and self.dockerfile_name:
             return self._external_dockerfile is None
         return name == self.dockerfile_name or not self._ignore.excludes(name)
@@ -131,7 +139,7 @@ class ContextDirectory:
 
 
 def read_dockerignore(folder: str, dockerfile: str) -> str:
-    """The text of the .dockerignore for a build in `folder`: the Dockerfile's own one goes before the folder's. Raises InvalidArgument."""
+    """Return the text of the .dockerignore, preferring the Dockerfile-specific file to the directory's. Raises InvalidArgument."""
     for path in (f"{dockerfile}{DOCKERIGNORE}", os.path.join(folder, DOCKERIGNORE)):
         if os.path.isfile(path):
             return decode_dockerignore(_read_file(path))
@@ -139,7 +147,6 @@ def read_dockerignore(folder: str, dockerfile: str) -> str:
 
 
 def single_file_archive(name: str, data: bytes) -> Iterator[bytes]:
-    """An archive of one file."""
     yield _tar_file_entry(name, data) + TAR_END
 
 

@@ -1,4 +1,7 @@
-"""Further contexts of a build, by name: COPY --from=NAME and FROM NAME mean them. Folders travel in the archive of the first context."""
+"""Opens additional named build contexts, which COPY --from=NAME and FROM NAME refer to.
+
+Directories are sent inside the main context's archive.
+"""
 
 from __future__ import annotations
 
@@ -16,14 +19,18 @@ IMAGE_CONTEXT_PREFIX = "docker-image://"
 
 
 class NamedContexts(NamedTuple):
-    """`told`: what the daemon reads of each; `folders` by their names in the archive."""
+    """Holds a build's additional contexts.
+
+    `told` maps each name to the location sent to the daemon. `folders` holds the local directories, keyed by their path in the
+    archive.
+    """
 
     told: dict[str, str]
     folders: dict[str, ContextDirectory]
 
 
 def parse_named_context(text: str) -> tuple[str, str]:
-    """ "shared=../shared" → (name, place). Raises ValueError."""
+    """Parse "shared=../shared" into (name, location). Raises ValueError."""
     name, _, place = text.partition("=")
     if not name or not place:
         raise ValueError(
@@ -33,7 +40,7 @@ def parse_named_context(text: str) -> tuple[str, str]:
 
 
 def open_named_contexts(given: Mapping[str, str], stack: ExitStack) -> NamedContexts:
-    """`stack` keeps what must be there while the archive is read. Raises CliError."""
+    """Open the named contexts. `stack` owns the resources needed while the archive is read. Raises CliError."""
     told, folders = dict[str, str](), dict[str, ContextDirectory]()
     mark = os.urandom(8).hex()
     for number, (name, place) in enumerate(given.items()):

@@ -1,4 +1,8 @@
-"""A large folder as a build's context: the daemon keeps it from build to build, and gets a listing and the contents that it lacks."""
+"""Uploads large build contexts incrementally.
+
+The daemon caches the directory between builds. The client sends a file listing, followed by only the contents that the daemon
+lacks.
+"""
 
 from __future__ import annotations
 
@@ -14,20 +18,20 @@ from cli.api.response import Response
 from cli.build.folder import ContextDirectory
 from common.listing import BUILD_PATH, encode_chunk, encode_entry, encode_record, encode_transfer_header
 
-# Up to these, an archive is as quick, and leaves nothing with the daemon.
+# Up to these limits, a plain archive is just as fast and leaves nothing cached on the daemon.
 _MAX_ARCHIVE_FILES, _MAX_ARCHIVE_BYTES = 200, 4 << 20
 _CHUNK_SIZE = 1 << 18
 
 
 class IncrementalContext:
-    """The folder as it is now. Raises CliError."""
+    """Lists the current contents of a context directory and uploads them. Raises CliError."""
 
     def __init__(self, folder: ContextDirectory) -> None:
         self._directory = folder
         self._paths: list[str] = []
-        self._content_indexes: list[int] = []  # numbers of the files that have one
+        self._content_indexes: list[int] = []  # indexes of files with content
         self._total_size = 0
-        self._hard_link_names: dict[tuple[int, int], str] = {}  # of files with several
+        self._hard_link_names: dict[tuple[int, int], str] = {}  # first name of each hard-linked inode
         self._listed_directories = {""}
         self._scan_time_ns = time.time_ns()
         self._listing = bytearray()
@@ -45,7 +49,7 @@ class IncrementalContext:
         return len(self._paths) > _MAX_ARCHIVE_FILES or self._total_size > _MAX_ARCHIVE_BYTES
 
     def _add_parent_directories(self, name: str) -> None:
-        """An excluded folder of which something goes along, as unpacking an archive makes it."""
+        """Add any excluded parent directories of an included entry, as extracting an archive would."""
         if name not in self._listed_directories:
             self._add_parent_directories(name.rpartition("/")[0])
             self._add_entry(os.path.join(self._directory.root, name), name, stat.S_IFDIR | 0o755)
@@ -61,7 +65,7 @@ class IncrementalContext:
                 link = first
             elif status.st_size:
                 self._content_indexes.append(len(self._paths))
-                self._total_size += min(status.st_size, 512 * status.st_blocks)  # an archive leaves holes out
+                self._total_size += min(status.st_size, 512 * status.st_blocks)  # archives omit sparse holes
         elif stat.S_ISDIR(mode):
             self._listed_directories.add(name)
         elif stat.S_ISLNK(mode):
@@ -70,7 +74,7 @@ class IncrementalContext:
         self._listing += encode_record(encode_entry(name, mode, status, link, self._scan_time_ns))
 
     def start_build(self, client: Client, query: Mapping[str, Any], headers: Mapping[str, str]) -> Response | None:
-        """Begin the build; None where the daemon keeps no folders. Raises CliError."""
+        """Start the build, or return None if the daemon does not support incremental contexts. Raises CliError."""
         name = f"{self._directory.root} on {os.uname().nodename}"
         query = {**query, "folder": name.encode(errors="backslashreplace").decode()}
 
@@ -87,7 +91,7 @@ class IncrementalContext:
             return send(sorted(set(wanted).intersection(self._content_indexes)))
         except ApiError as error:
             _missing_indexes(error)
-        return send(self._content_indexes)  # another build or a prune came between the two
+        return send(self._content_indexes)  # another build or a prune changed the cache, so send everything
 
     def _request_body(self, numbers: Collection[int]) -> Iterator[bytes]:
         yield encode_record(self._directory.read_dockerfile()) + encode_transfer_header(bytes(self._listing), numbers)
@@ -100,14 +104,17 @@ class IncrementalContext:
 
 
 def _missing_indexes(error: ApiError) -> list[int]:
-    """Raises the error where it is about something else."""
+    """Return the indexes of the files that the daemon requests in a 409 response. Re-raise any other error."""
     if error.status != 409 or not isinstance(error.response_body, dict) or "Wanted" not in error.response_body:
         raise error
     return list(error.response_body["Wanted"])
 
 
 def _file_chunks(number: int, path: str) -> Iterator[bytes]:
-    """A link or a pipe may have taken the file's place since it was looked at, and it may grow for ever."""
+    """Yield a file's content in framed chunks.
+
+    Since the scan, the file may have been replaced by a symlink or a FIFO, and it may keep growing.
+    """
     file = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
         left = os.fstat(file).st_size

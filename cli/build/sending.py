@@ -1,4 +1,4 @@
-"""A build's request: what it is made from goes to the daemon, and the builder's events come back."""
+"""Sends a build request to the daemon and streams the builder's events back."""
 
 from __future__ import annotations
 
@@ -18,13 +18,17 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from cli.build.agents import SshAgent
 
-SECRETS_HEADER = "X-Shoal-Build-Secrets"  # of its own, so that neither an address nor a file has them
+SECRETS_HEADER = "X-Shoal-Build-Secrets"  # a header keeps secrets out of URLs and files
 _SECRET_FIELDS = ("id", "src", "source", "env", "type")
-_MAX_SECRET_SIZE = 500 * 1024  # bytes of one secret, as BuildKit's
+_MAX_SECRET_SIZE = 500 * 1024  # bytes, same limit as BuildKit
 
 
 class BuildSources(NamedTuple):
-    """`place`: the context's, as the user names it; `text`: a Dockerfile that lies nowhere; `contexts`: further ones by name."""
+    """Holds the inputs of a build.
+
+    `place` is the context location as the user gave it, `text` an inline Dockerfile, and `contexts` the additional contexts by
+    name.
+    """
 
     place: str
     dockerfile: str = ""
@@ -38,7 +42,10 @@ class BuildSources(NamedTuple):
 def stream_build(
     client: Client, query: Mapping[str, Any], sources: BuildSources, *, compress: bool = False
 ) -> Iterator[Iterator[dict[str, Any]]]:
-    """The builder's events. `query`: of POST /build, without what follows from `sources`. Raises CliError."""
+    """Start a build and yield its event stream. Raises CliError.
+
+    `query` holds the POST /build parameters, except those derived from `sources`.
+    """
     from cli.build.agents import forward_ssh_agents
     from cli.build.context import open_context
     from cli.build.further import open_named_contexts
@@ -74,9 +81,9 @@ def _gzip_chunks(pieces: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def parse_secret(text: str) -> tuple[str, bytes]:
-    """ "id=token,src=token.txt" or "id=token,env=TOKEN" → (id, content); a bare id is the name of a variable or file.
+    """Parse "id=token,src=token.txt" or "id=token,env=TOKEN" into (ID, content). Raises ValueError.
 
-    Raises ValueError.
+    A bare ID names an environment variable or a file.
     """
     fields = {name: value or "" for name, value in parse_fields(text, _SECRET_FIELDS)}
     id, path = fields.get("id", ""), fields.get("src") or fields.get("source") or ""
@@ -108,6 +115,6 @@ def _read_secret(id: str, path: str, variable: str) -> bytes:
 
 
 def secret_header(secrets: Iterable[tuple[str, bytes]]) -> dict[str, str]:
-    """The request's header; none without secrets."""
+    """Return the header that carries the build secrets, or {} if there are none."""
     packed = {id: base64.b64encode(content).decode() for id, content in secrets}
     return {SECRETS_HEADER: base64.urlsafe_b64encode(json.dumps(packed).encode()).decode()} if packed else {}

@@ -1,1 +1,1 @@
-"""The commands: each parses its options, calls the API and prints. What they share lies in the sibling packages."""
+"""Contains the commands. Each parses its options, calls the API and prints the result. Shared code lives in sibling packages."""

@@ -1,4 +1,4 @@
-"""`shoal completion`, and what the shells' scripts ask for."""
+"""Implements `shoal completion` and handles requests from the completion scripts."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def completion(shell: str) -> None:
 
 
 def run_completion(options: grammar.Command) -> int:
-    """Answer the completion script's question, which is in the environment. `options`: those before the command's name."""
+    """Handle the completion request found in the environment. `options` declares the global options."""
     from click.shell_completion import shell_complete
 
     from cli import full

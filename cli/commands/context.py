@@ -1,4 +1,4 @@
-"""`shoal context`: named daemons."""
+"""Implements `shoal context`, which manages named daemon endpoints."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from cli.show.files import open_input
 from cli.show.listing import Columns, print_list
 from common.notation.fields import parse_bool_field, parse_fields
 
-_MAX_IMPORT_SIZE = 4 << 20  # bytes of a context's file
+_MAX_IMPORT_SIZE = 4 << 20  # bytes
 _ENDPOINT_FIELDS = ("from", "host", "ca", "cert", "key", "skip-tls-verify")
 
 
 def parse_endpoint(text: str) -> dict[str, str]:
-    """ "host=tcp://h:2376,ca=…,cert=…,key=…"."""
+    """Parse "host=tcp://h:2376,ca=…,cert=…,key=…" into a dict."""
     return {key: value or "" for key, value in parse_fields(text, _ENDPOINT_FIELDS)}
 
 

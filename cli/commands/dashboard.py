@@ -1,4 +1,4 @@
-"""`shoal dashboard`."""
+"""Implements `shoal dashboard`."""
 
 from __future__ import annotations
 

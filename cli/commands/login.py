@@ -1,4 +1,4 @@
-"""`shoal login` and `shoal logout`."""
+"""Implements `shoal login` and `shoal logout`."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def logout(server: str) -> None:
 def prompt_credentials(
     username: str, password: str = "", *, password_stdin: bool, usual: Callable[[], str] = str
 ) -> tuple[str, str]:
-    """Name and password; what is not given is asked for. `usual`: the name of who only presses Enter."""
+    """Return (username, password), prompting for missing values. `usual` supplies the username if the user just presses Enter."""
     if password_stdin and not username:
         raise grammar.UsageError("must provide --username with --password-stdin")
     if not username:

@@ -1,4 +1,4 @@
-"""`shoal notify`: who is told when something fails or heals."""
+"""Implements `shoal notify`, which manages the receivers of failure and recovery notifications."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal secret` and `shoal config`: the same commands over two kinds of stored files."""
+"""Implements `shoal secret` and `shoal config`, which share most of their code."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal web trust`."""
+"""Implements `shoal web trust`."""
 
 from __future__ import annotations
 

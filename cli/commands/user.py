@@ -1,4 +1,4 @@
-"""`shoal user`: who may use the cluster's managers over the network, and as what."""
+"""Implements `shoal user`, which manages remote users, their roles and their credentials."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ def _issue_credential(
 
 
 def _remote_address(client: Client) -> str:
-    """Raises CliError."""
+    """Return the address at which remote users reach this node. Raises CliError if there is none."""
     host = client.get("/shoal/v1/address")["Host"]
     if not host:
         raise CliError(
@@ -124,7 +124,7 @@ def _remote_address(client: Client) -> str:
 
 
 def _check_output_path(path: str) -> None:
-    """Before there is a user whose key could not be kept. Raises CliError."""
+    """Validate the output path before credentials are issued, so that the key is not lost. Raises CliError."""
     if path != "-" and (os.path.isdir(path) or not os.path.isdir(os.path.dirname(path) or ".")):
         raise CliError(f"cannot write {path}: the name of a file in an existing folder is needed")
 

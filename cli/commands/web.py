@@ -1,4 +1,4 @@
-"""`shoal web`: the addresses at which services answer people."""
+"""Implements `shoal web`, which lists HTTP routes and configures the proxy and ACME."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def labels_option(*flags: str) -> Decorator:
 
 
 def route_labels_setting(labels: str | None) -> dict[str, str]:
-    """The setting for whose labels give addresses, if somebody chose."""
+    """Return the settings update that selects which labels define routes, or {} if the option was not given."""
     return {} if labels is None else {"Labels": "" if labels == "none" else labels}
 
 

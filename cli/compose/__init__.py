@@ -1,1 +1,1 @@
-"""Compose files on the command line: which ones are meant, what is wrong with them, and `stack deploy`."""
+"""Locates and loads the compose project for a command, and reports errors in its files."""

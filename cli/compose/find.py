@@ -1,4 +1,4 @@
-"""The project that a command means: its files, variables and name, found as docker compose finds them, and the services that are meant."""
+"""Finds a project's files, variables and name as Docker Compose does, and selects its services."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from common.composefile.load import (
 )
 from common.composefile.normalize import apply_profiles
 
-EXIT_NO_COMPOSE_FILE = 14  # the exit code where there is no compose file, as docker compose has it
+EXIT_NO_COMPOSE_FILE = 14  # same code as Docker Compose
 _BASE_FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 _OVERRIDE_FILE_NAMES = tuple(
     f"{name}.override.{end}" for name in ("compose", "docker-compose") for end in ("yml", "yaml")
@@ -38,7 +38,7 @@ COMPOSE_FILE_NAMES = (*_BASE_FILE_NAMES, *_OVERRIDE_FILE_NAMES)
 
 
 class ProjectOptions(NamedTuple):
-    """What the command line says of the project."""
+    """Holds the command-line options that select a project."""
 
     files: Sequence[str] = ()
     name: str = ""
@@ -49,7 +49,11 @@ class ProjectOptions(NamedTuple):
 
 
 class Project(NamedTuple):
-    """`only`: the services that are meant, where it is not all; `inactive`: those that no profile wants."""
+    """Represents a loaded compose project.
+
+    `only` lists the selected services, and is empty if all are selected. `inactive` lists the services that no active profile
+    enables.
+    """
 
     name: str
     compose: Compose
@@ -59,7 +63,7 @@ class Project(NamedTuple):
 
 @reporting_compose_errors()
 def find_project(given: ProjectOptions, shell: Mapping[str, str] = os.environ) -> Project:
-    """Without the services that no profile wants. Raises CliError."""
+    """Load the project, omitting services that no active profile enables. Raises CliError."""
     paths = _find_compose_files(given, shell)
     env = _load_environment(given, paths, shell, warn_unset_variable)
     if given.name:
@@ -80,7 +84,7 @@ def find_project(given: ProjectOptions, shell: Mapping[str, str] = os.environ) -
 
 @reporting_compose_errors()
 def project_name(given: ProjectOptions, shell: Mapping[str, str] = os.environ) -> str:
-    """Only the name, without a word about the rest: a stack can be taken down whose file is not there any more, or wrong."""
+    """Return the project name without validating the rest, so that a stack can be removed even if its file is missing or invalid."""
     if given.name:
         return _validate_project_name(given.name)
     paths = _find_compose_files(given, shell)
@@ -89,7 +93,7 @@ def project_name(given: ProjectOptions, shell: Mapping[str, str] = os.environ) -
 
 @reporting_compose_errors()
 def default_project_services() -> set[str]:
-    """Those of the compose file that a command without options means. Raises CliError."""
+    """Return the service names of the default compose file. Raises CliError."""
     return read_service_names(_find_compose_files(ProjectOptions(), os.environ))
 
 
@@ -118,7 +122,7 @@ def _first_existing_file(folder: str, names: Sequence[str]) -> str:
 def _load_environment(
     given: ProjectOptions, paths: Sequence[str], shell: Mapping[str, str], unset: UnsetCallback
 ) -> dict[str, str]:
-    """The shell's variables go before those of files."""
+    """Return the variables for interpolation. The shell's take precedence over those from env files."""
     files = given.env_files or [path.strip() for path in shell.get("COMPOSE_ENV_FILES", "").split(",")]
     if not any(files):
         return {**_read_dotenv(project_directory(paths), shell, unset), **shell}
@@ -136,7 +140,7 @@ def _read_dotenv(folder: str, shell: Mapping[str, str], unset: UnsetCallback = i
 
 
 def stack_name(given: str, source: str) -> str:
-    """The name that is given, else one that follows from a folder's or a repository's. Raises CliError."""
+    """Return `given`, or a name derived from the directory or repository `source`. Raises CliError."""
     return _validate_project_name(
         given or sanitize_project_name(os.path.basename(source.rstrip("/")).removesuffix(".git"))
     )
@@ -149,7 +153,7 @@ def _validate_project_name(name: str) -> str:
 
 
 def service_profiles(compose: Compose, names: Iterable[str]) -> list[str]:
-    """Who names a service means it, whatever profiles it has. Raises CliError for one that is not in the file."""
+    """Return the profiles of the named services, which naming them activates. Raises CliError for an unknown service."""
     return [
         profile
         for name in names
@@ -158,7 +162,7 @@ def service_profiles(compose: Compose, names: Iterable[str]) -> list[str]:
 
 
 def apply_scale_overrides(compose: Compose, numbers: Iterable[tuple[str, int]]) -> Compose:
-    """With other numbers of tasks than the file says. Raises CliError."""
+    """Override the replica counts of the given services. Raises CliError."""
     services = dict(compose["services"])
     for name, number in numbers:
         service = _require_service(compose, name)
@@ -168,7 +172,7 @@ def apply_scale_overrides(compose: Compose, numbers: Iterable[tuple[str, int]]) 
 
 
 def with_dependencies(compose: Compose, names: Iterable[str]) -> Sequence[str]:
-    """The services, and those that they depend on."""
+    """Return the named services and their transitive dependencies."""
     found, waiting = dict[str, None](), [*names]
     while waiting:
         name = waiting.pop()

@@ -1,4 +1,4 @@
-"""What is wrong with a compose file, as the command line says it: with file and line."""
+"""Reports errors and warnings in compose files, with file name and line number."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from common.composefile.interpolate import unset_warning
 from common.composefile.load import Compose
 from common.errors import InvalidArgument
 
-EXIT_INVALID_COMPOSE = 15  # the exit code, as docker compose has it
+EXIT_INVALID_COMPOSE = 15  # same code as Docker Compose
 
 
 @contextmanager
 def reporting_compose_errors(exit_code: int = 1, file: Compose | None = None) -> Iterator[None]:
-    """Within the block what is wrong with a file ends the command with its sentence."""
+    """Convert InvalidArgument raised in the block into a CliError that points to the location in the file."""
     try:
         yield
     except InvalidArgument as error:
@@ -26,7 +26,7 @@ def reporting_compose_errors(exit_code: int = 1, file: Compose | None = None) ->
 
 
 def print_compose_warnings(compose: Compose) -> Compose:
-    """The same, once its notes are said."""
+    """Print the file's warnings to stderr and return `compose` unchanged."""
     for note in compose.warnings:
         echo(note, err=True)
     return compose
@@ -37,7 +37,7 @@ def warn_unset_variable(name: str, place: str) -> None:
 
 
 def raise_compose_errors(faults: Sequence[ComposeError], file: Compose, exit_code: int = 1) -> None:
-    """End the command with all that is wrong, where anything is."""
+    """Raise a CliError that lists all `faults`, if there are any."""
     if faults:
         raise CliError("\n".join(file.format_error(fault) for fault in faults), exit_code)
 

@@ -1,4 +1,7 @@
-"""Compose files as they are printed: what came from a variable is a text, and Docker's clients want numbers and switches as such."""
+"""Restores numbers and booleans in a compose file before it is printed.
+
+Interpolation always yields strings, but Docker's clients require the proper types.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,10 @@ _PARSERS_BY_PATH = {tuple(path.split(".")): reader for reader, paths in _PATHS_B
 
 
 def coerce_types(value: Any, path: tuple[str, ...] = ()) -> Any:
-    """With the types that keys have; what has another one stays, for who reads it to judge. `path` has a star for each name and entry."""
+    """Convert strings to the type that their key expects. Invalid values are left for the consumer to reject.
+
+    `path` has "*" in place of each user-defined name and list index.
+    """
     if isinstance(value, dict):
         named = len(path) == 1 or path[2:] == ("ulimits",)
         return {key: coerce_types(item, (*path, "*" if named else key)) for key, item in value.items()}

@@ -1,1 +1,1 @@
-"""Copying between this machine and a container: where things land, packing and unpacking archives."""
+"""Copies files between this machine and a container: resolves the destination, and packs and extracts tar streams."""

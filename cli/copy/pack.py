@@ -1,4 +1,4 @@
-"""Files of this machine as a tar stream, piece by piece, never whole in memory."""
+"""Streams local files as a tar archive without holding them in memory."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ CHUNK_SIZE = 256 * 1024
 
 
 def pack_tar(source: str, name: str) -> Iterator[bytes]:
-    """The archive of a file or folder, its top named `name` ("" for a folder whose content is meant)."""
+    """Yield the archive of a file or directory, with its root renamed to `name`. Pass "" to copy only a directory's contents."""
     with tarfile.TarFile(fileobj=io.BytesIO(), mode="w") as archive:
         for path, member_name in _walk(source, name or "."):
             try:
@@ -35,10 +35,10 @@ def _walk(source: str, name: str) -> Iterator[tuple[str, str]]:
 
 
 def tar_member(archive: tarfile.TarFile, path: str, name: str, *, owner: bool = True) -> Iterator[bytes]:
-    """One file's part of an archive, which remembers hard links; nothing for a socket. Raises OSError.
+    """Yield the tar entry of one file, or nothing for a socket. `archive` tracks hard links. Raises OSError.
 
-    Without `owner` it is root's, and of a whole second, as in what Docker's client sends: who packs a build's context owns nothing in the
-    image, and a fraction would cost a header of its own for each file.
+    Without `owner`, the entry belongs to root and its mtime is truncated to seconds, as in Docker's client. The local user should
+    own nothing in an image, and a fractional mtime would cost an extra header per file.
     """
     if stat.S_ISSOCK(os.lstat(path).st_mode):
         return
@@ -50,7 +50,7 @@ def tar_member(archive: tarfile.TarFile, path: str, name: str, *, owner: bool = 
 
 
 def _open_nofollow(path: str, flags: int) -> int:
-    """A link may have taken the file's place since it was looked at."""
+    """Open a file without following a symlink, which may have replaced it since it was examined."""
     return os.open(path, flags | os.O_NOFOLLOW)
 
 
@@ -67,7 +67,7 @@ def _entry_chunks(path: str, info: tarfile.TarInfo) -> Iterator[bytes]:
 
 
 def _sparse_header(info: tarfile.TarInfo, found: holes.Segments) -> bytes:
-    """Makes `info` that of a member without the file's holes. Shoal's and Docker's daemons both read these."""
+    """Turn `info` into a sparse entry and return its header. Both Shoal's and Docker's daemons read this format."""
     listing = holes.encode_sparse_map(found, info.size)
     info.pax_headers = holes.sparse_pax_records(info.name, info.size)
     info.name, info.size = holes.PLACEHOLDER_NAME, len(listing) + sum(length for _, length in found)

@@ -1,8 +1,8 @@
-"""The arguments of `cp`, and where a copy lands. Docker's rules, which are those of `cp -a`:
+"""Parses the arguments of `cp` and resolves the destination by Docker's rules, which are those of `cp -a`.
 
-source     target does not exist      target is a file   target is a folder
-file       becomes it (not for "t/")  replaced           placed in it
-folder     becomes it                 refused            placed in it; its content only for "folder/."
+source     target does not exist      target is a file   target is a directory
+file       created (error for "t/")   replaced           copied into it
+directory  created                    error              copied into it; only its contents for "dir/."
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from cli.api.errors import CliError
 
 
 class CopyPath(NamedTuple):
-    """An argument of `cp`: a path in a container, on this machine (`container` ""), or "-" for a stream."""
+    """Represents a `cp` argument: a path in a container, a local path (`container` is ""), or "-" for a stream."""
 
     container: str
     path: str
@@ -25,21 +25,21 @@ class CopyPath(NamedTuple):
 
 
 class PathKind(NamedTuple):
-    """What is at a path."""
+    """Records whether a path exists and whether it is a directory (`folder`)."""
 
     exists: bool
     folder: bool = False
 
 
 class CopyDestination(NamedTuple):
-    """Where the copy goes: into `folder`, under `name`; "" spreads the source's content there."""
+    """Names the directory (`folder`) and `name` to copy to. An empty name puts the source's contents directly in the directory."""
 
     folder: str
     name: str
 
 
 def parse_copy_path(text: str) -> CopyPath:
-    """ "web:/etc" is in a container; "./a:b", "/a:b" and names without a colon are here."""
+    """Parse a `cp` argument. "web:/etc" is in a container; "./a:b", "/a:b" and paths without a colon are local."""
     if text == "-" or text.startswith(("/", ".")) or ":" not in text:
         return CopyPath("", text)
     container, _, path = text.partition(":")
@@ -47,12 +47,12 @@ def parse_copy_path(text: str) -> CopyPath:
 
 
 def is_contents_only(path: str) -> bool:
-    """True for "folder/." and ".": what is in it, not itself."""
+    """Return whether the path selects only a directory's contents, as "dir/." and "." do."""
     return path == "." or path.endswith("/.")
 
 
 def resolve_destination(source: str, is_folder: bool, target: str, there: PathKind) -> CopyDestination:
-    """Raises CliError where the rules refuse the copy."""
+    """Apply the rules in the module docstring. Raises CliError if they forbid the copy."""
     clean = os.path.normpath(target)
     if there.exists and there.folder:
         return CopyDestination(clean, "" if is_folder and is_contents_only(source) else base_name(source))
@@ -64,6 +64,6 @@ def resolve_destination(source: str, is_folder: bool, target: str, there: PathKi
 
 
 def base_name(path: str) -> str:
-    """The name that a source has in its target: "/a/b/" → "b"; that of the folder meant by "." and ".."."""
+    """Return the source's name in the target directory: "/a/b/" → "b". "." and ".." are resolved first."""
     name = os.path.basename(os.path.normpath(path))
     return name if name not in (".", "..", "") else os.path.basename(os.path.abspath(path))

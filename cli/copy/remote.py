@@ -1,4 +1,4 @@
-"""The container's side of a copy: what is at a path, archives out of it and into it."""
+"""Implements the container side of a copy: stat, download and upload."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _MAX_LINKS = 40
 
 
 class PathStat(NamedTuple):
-    """What the daemon says about a path."""
+    """Holds the daemon's stat result for a path in a container."""
 
     mode: int
     link: str
@@ -29,7 +29,7 @@ class PathStat(NamedTuple):
 
 
 def stat_container_path(client: Client, place: CopyPath) -> PathStat:
-    """Raises ApiError 404 where there is nothing."""
+    """Stat a path in a container. Raises ApiError (404) if it does not exist."""
     path = object_path("containers", place.container, "archive")
     with client.stream("HEAD", path, query={"path": place.path}) as response:
         return _parse_stat_header(response)
@@ -46,7 +46,7 @@ def _parse_stat_header(response: Response) -> PathStat:
 
 
 def resolve_container_target(client: Client, place: CopyPath) -> tuple[CopyPath, PathKind]:
-    """Where a copy into the container really goes, links followed, and what is there."""
+    """Follow symlinks at a target in the container, and return the final path and its kind."""
     for _ in range(_MAX_LINKS):
         try:
             found = stat_container_path(client, place)
@@ -61,7 +61,7 @@ def resolve_container_target(client: Client, place: CopyPath) -> tuple[CopyPath,
 
 
 def follow_source_link(client: Client, place: CopyPath) -> CopyPath:
-    """The path that a link in the container leads to; the place itself where it is none."""
+    """Return the path that a symlink in the container points to, or `place` if it is not a symlink."""
     found = stat_container_path(client, place)
     return _resolve_link(place, found.link) if found.mode & _MODE_SYMLINK else place
 
@@ -71,14 +71,14 @@ def _resolve_link(place: CopyPath, link: str) -> CopyPath:
 
 
 def download_archive(client: Client, place: CopyPath, *, sparse: bool = False) -> tuple[Response, PathStat]:
-    """The archive of a path, open, and what it is. `sparse`: the daemon may leave files' holes out."""
+    """Return the open archive stream of a path, and its stat result. With `sparse`, the daemon may omit holes in files."""
     query = {"path": place.path, "sparse": sparse or None}
     response = client.stream("GET", object_path("containers", place.container, "archive"), query=query)
     return response, _parse_stat_header(response)
 
 
 def upload_archive(client: Client, container: str, folder: str, archive: Iterable[bytes], *, owners: bool) -> None:
-    """Unpack an archive in a folder of the container."""
+    """Upload an archive and extract it into a directory of the container."""
     query: dict[str, Any] = {"path": folder, "noOverwriteDirNonDir": True, "copyUIDGID": owners or None}
     path = object_path("containers", container, "archive")
     with client.stream("PUT", path, query=query, body=archive, kind="application/x-tar") as response:

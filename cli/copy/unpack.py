@@ -1,7 +1,7 @@
-"""A container's tar stream unpacked on this machine, never outside the folder that was meant.
+"""Extracts a container's tar stream locally without escaping the destination directory.
 
-An archive from a container is not to be trusted: no member may be written through a link, and none may link to what lies
-outside. Links themselves are made as they are.
+The archive is untrusted: no member may be written through a symlink that points outside, and no hard link may point outside.
+Symlinks themselves are created unchanged.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from cli.copy.places import CopyDestination
 
 
 class ChunkReader(io.RawIOBase):
-    """A file over pieces of bytes."""
+    """Exposes an iterator of byte chunks as a readable file."""
 
     def __init__(self, chunks: Iterator[bytes]) -> None:
         self._chunks = chunks
@@ -43,7 +43,7 @@ class ChunkReader(io.RawIOBase):
 
 
 def extract_tar(chunks: Iterator[bytes], landing: CopyDestination, *, owners: bool = False) -> None:
-    """Unpack an archive, its top renamed to the landing's name. `owners`: keep user and group ids."""
+    """Extract an archive, renaming its root to `landing.name`. `owners` preserves user and group IDs."""
     if not os.path.isdir(landing.folder):
         raise CliError(f"the folder {landing.folder} does not exist")
     try:
@@ -75,7 +75,7 @@ class _TarExtractor:
             self._set_directory_metadata(folder)
 
     def _relocate_member(self, member: tarfile.TarInfo) -> tarfile.TarInfo | None:
-        """The member under its new name, None for the top of an archive whose content alone is wanted."""
+        """Return a renamed copy of the member, or None for the archive's root if only the contents are copied."""
         name = self._destination_name(member.name)
         if not name:
             return None
@@ -86,7 +86,7 @@ class _TarExtractor:
         return placed
 
     def _destination_name(self, name: str) -> str:
-        """Without the archive's top component, below the landing's name."""
+        """Replace the first path component with the destination name."""
         parts = [part for part in name.split("/")[1:] if part not in ("", ".")]
         if ".." in parts or name.startswith("/"):
             raise CliError(f"the container's archive is unsafe: {name!r} leaves its folder")
@@ -115,7 +115,7 @@ class _TarExtractor:
         self._directories.append(member)
 
     def _set_directory_metadata(self, folder: tarfile.TarInfo) -> None:
-        """Rights and times of a folder, once all is in it."""
+        """Set a directory's permissions and times, after its contents have been extracted."""
         target = os.path.join(self._root, folder.name)
         self._check_within_root(target, folder.name)
         if self._preserve_owners:

@@ -1,1 +1,1 @@
-"""`shoal dashboard`: a server on this machine's loopback between the browser and the daemon that the command line talks to."""
+"""Implements the server of `shoal dashboard`, a loopback proxy between the browser and the daemon that the CLI is configured for."""

@@ -1,4 +1,4 @@
-"""The daemon behind the dashboard: requests go there as they come, streams and web sockets too."""
+"""Forwards the dashboard's requests to the daemon, including streams and WebSockets."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from common.errors import Unavailable, error_from_status
 from common.relay import forwardable_headers, relay_response
 from common.sending import no_delete_retry
 
-_BROWSER_ONLY_HEADERS = ("authorization", "cookie", "origin", "referer")  # between the browser and this server
-_MAX_MESSAGE_SIZE = 1 << 20  # bytes of a web socket's message from the browser
+_BROWSER_ONLY_HEADERS = ("authorization", "cookie", "origin", "referer")  # never forwarded to the daemon
+_MAX_MESSAGE_SIZE = 1 << 20  # bytes per WebSocket message from the browser
 
 WebSocket = web.WebSocketResponse | aiohttp.ClientWebSocketResponse
 
@@ -34,7 +34,7 @@ class DaemonProxy:
         self._base_url = f"{scheme}://{host}:{endpoint.port}" if host else "http://shoal"
 
     async def forward(self, request: web.Request, body: bytes | None = None, **headers: str) -> web.StreamResponse:
-        """The daemon's answer to the request, or to the same with another `body` and further `headers`. Raises Unavailable."""
+        """Forward a request, optionally with a different `body` and extra `headers`, and relay the response. Raises Unavailable."""
         if request.headers.get("Upgrade", "").lower() == "websocket":
             return await self._forward_websocket(request)
         data = body or (request.content if request.body_exists else None)
@@ -51,13 +51,13 @@ class DaemonProxy:
             raise self._unavailable_error(error) from None
 
     async def _forward_websocket(self, request: web.Request) -> web.StreamResponse:
-        """A web socket to the browser and one to the daemon, as one."""
+        """Relay messages between a WebSocket to the browser and one to the daemon."""
         try:
             there = await self._session.ws_connect(
                 self._upstream_url(request), max_msg_size=0, compress=0 if self._endpoint.path else 15
             )
         except aiohttp.WSServerHandshakeError as error:
-            # 200: what is at this path is no stream
+            # Status 200 means that this path is not a WebSocket endpoint.
             raise error_from_status(
                 max(error.status, 400), f"the daemon opens no web socket here (status {error.status})"
             ) from None
@@ -86,7 +86,7 @@ class DaemonProxy:
 
 @asynccontextmanager
 async def open_daemon_proxy(endpoint: Endpoint) -> AsyncIterator[DaemonProxy]:
-    """Raises ConnectError where the files for TLS cannot be used."""
+    """Yield a proxy to the daemon. Raises ConnectError if the TLS files are unusable."""
     try:
         encrypted = tls_context(endpoint.tls) if endpoint.tls else False
     except (ssl.SSLError, OSError) as error:
@@ -102,7 +102,7 @@ async def open_daemon_proxy(endpoint: Endpoint) -> AsyncIterator[DaemonProxy]:
 
 
 def _forwarded_headers(request: web.Request) -> dict[str, str]:
-    """The browser's headers, but for what is between it and us: to the daemon this is a command line."""
+    """Return the request headers without the browser-specific ones, so that the daemon sees an ordinary CLI request."""
     given = forwardable_headers(request.headers).items()
     kept = {n: text for n, text in given if n.lower() not in _BROWSER_ONLY_HEADERS and not n.lower().startswith("sec-")}
     return kept | {"User-Agent": USER_AGENT}

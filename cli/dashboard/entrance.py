@@ -1,7 +1,10 @@
-"""Who may use this server: a browser that came by an address which is good once, and for a short time.
+"""Authenticates one browser with a short-lived, single-use ticket in the dashboard URL.
 
-Whoever else sees that address (it is on the browser's command line) comes too late; or first, and then the second visit throws both out.
-The page keeps its session's token in the browser's storage for this port alone, where cookies would go to all ports of the machine.
+Other local users can read the URL from the browser's command line. If they use it second, they are rejected. If they use it
+first, the second use revokes their session. Either way, a reused ticket locks out both.
+
+The page keeps its session token in browser storage, which is scoped to this port. A cookie would be sent to every port of the
+host.
 """
 
 from __future__ import annotations
@@ -18,10 +21,10 @@ class BrowserAuth:
         self._clock = clock
         self.ticket = secrets.token_urlsafe(32)
         self._expires_at = clock() + TICKET_LIFETIME
-        self._session_token = ""  # of who came by the ticket
+        self._session_token = ""  # issued when the ticket is redeemed
 
     def redeem_ticket(self, ticket: str) -> str:
-        """The token of the new session, "" where the ticket is not good (any more)."""
+        """Exchange the ticket for a session token. Return "" if the ticket is wrong, expired or already used."""
         if not secrets.compare_digest(ticket.encode(), self.ticket.encode()):
             return ""
         first, self._expires_at = self._clock() < self._expires_at, 0.0

@@ -1,4 +1,4 @@
-"""One run of `shoal dashboard`, from the browser's start to Ctrl-C."""
+"""Starts the dashboard server, opens the browser and waits for Ctrl-C."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 def run_dashboard(endpoint: Endpoint, client: Client, name: str, port: int, *, browser: bool) -> None:
-    """Serve until a signal ends it. `name`: the context's, "" where none was chosen. Raises CliError."""
+    """Serve the dashboard until a signal arrives. `name` is the selected context, or "". Raises CliError."""
     try:
         files = dashboard.load_static_files()
     except Unavailable as error:
         raise CliError(error.message) from None
     session = _fetch_session_info(client)
-    session |= {"server": name or session["server"], "login": False}  # nobody could log in again after a logout
-    # What fails is told in the page.
+    session |= {"server": name or session["server"], "login": False}  # a logout could not be undone
+    # Errors are shown in the page, so they are not logged.
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
     asyncio311.patch_asyncio()
     asyncio.run(_serve(endpoint, client, files, session, port, browser=browser))

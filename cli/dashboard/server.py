@@ -1,6 +1,7 @@
-"""The server of `shoal dashboard`: the page's files, its entrance, and everything else from the daemon.
+"""Serves the dashboard's static files and login, and proxies all other requests to the daemon.
 
-It is this user's alone: it listens on loopback only, takes no name that somebody else may have given that, and knows one browser.
+The server is private to this user. It listens only on loopback, rejects foreign Host headers (DNS rebinding) and accepts a single
+browser.
 """
 
 from __future__ import annotations
@@ -31,14 +32,17 @@ DeploymentCompleter = Callable[[str, Json], tuple[Json, Mapping[str, str]]]
 
 
 class LoginRequest(msgspec.Struct):
-    """By `ticket`, which the address has."""
+    """Carries the ticket from the dashboard URL."""
 
     ticket: str = ""
 
 
 class DashboardServer:
-    """`session`: what the page is told of its user and the daemon. `complete` adds to a stack's deployment what only this machine knows;
-    some of it is headers."""
+    """Serves the dashboard to one browser.
+
+    `session` describes the user and the daemon to the page. `complete` adds client-side data to a stack deployment, and returns
+    the new body and extra headers.
+    """
 
     def __init__(
         self,
@@ -57,7 +61,7 @@ class DashboardServer:
 
     @asynccontextmanager
     async def open(self, port: int = 0) -> AsyncIterator[str]:
-        """The address that lets a browser in. Raises CliError where the port is taken."""
+        """Listen on `port` and yield the login URL. Raises CliError if the port is in use."""
         runner = http.create_runner(
             self._create_app(), shutdown_timeout=0.2, handler_cancellation=True, auto_decompress=False
         )
@@ -94,7 +98,7 @@ class DashboardServer:
         return app
 
     def _require_auth(self, handler: http.Handler) -> http.Handler:
-        """The same for who has come in, and for requests of this page only."""
+        """Wrap a handler so that it accepts only same-origin requests from the authenticated browser."""
 
         async def checked(request: web.Request) -> web.StreamResponse:
             webpages.check_origin(request.headers)
@@ -112,7 +116,7 @@ class DashboardServer:
         return dashboard.redirect_to_dashboard() if name is None else dashboard.static_file_response(self._files, name)
 
     async def _login(self, request: web.Request) -> web.StreamResponse:
-        """The page's browser may open the address again."""
+        """Redeem the ticket for a session token. A browser that is already authenticated may reopen the URL."""
         webpages.check_origin(request.headers)
         session = tickets.bearer_token(request)
         if not self._auth.is_valid_session(session):
@@ -130,7 +134,7 @@ class DashboardServer:
         return http.json_response(self._session_info)
 
     async def _deploy(self, request: web.Request) -> web.StreamResponse:
-        """The page never sees the user's accounts for registries: they are added on the way."""
+        """Forward a deployment with the user's registry credentials added, so that the page never sees them."""
         wanted = parse_json(await request.read(), Json)
         try:
             found, headers = await asyncio.to_thread(self._complete_deployment, request.match_info["name"], wanted)

@@ -1,4 +1,4 @@
-"""What changed in a service's files since its image was made, and what a container still lacks of that. Pure."""
+"""Tracks which files changed since a service's image was built, and which changes a container still lacks. Does no I/O."""
 
 from __future__ import annotations
 
@@ -8,12 +8,15 @@ from typing import Any, NamedTuple
 from cli.develop.rules import Rule
 from common.compose.develop import RESTART, SYNC_RESTART
 
-NEVER_SYNCED = -1  # what a new container has
+NEVER_SYNCED = -1  # sequence number of a new container
 
 
 class PendingSync(NamedTuple):
-    """`files`: path in the container → here, below one of `tops`; `commands`: to be run once these are there; `until`: the last change
-    that is in this."""
+    """Describes what a container needs in order to catch up.
+
+    `files` maps container paths to local paths, each under one of the watch roots in `tops`. `commands` run after the files are
+    synced. `until` is the sequence number of the last change included.
+    """
 
     files: dict[str, str]
     restart: bool
@@ -23,7 +26,7 @@ class PendingSync(NamedTuple):
 
 
 class ChangeLog:
-    """Each change of a file has a number that grows; 0: every container gets the file, whether it changed or not."""
+    """Records the sequence number of each file's latest change. Files numbered 0 are sent to every container, changed or not."""
 
     def __init__(self, rules: Sequence[Rule]) -> None:
         self._rules = rules
@@ -38,7 +41,7 @@ class ChangeLog:
         self._sequence_by_file |= {(rule, path): self.last_sequence for path in paths}
 
     def record_build(self, until: int) -> None:
-        """The image that new containers have holds the changes up to this one, as far as it is made of such files."""
+        """Drop the changes up to `until` that a newly built image contains. Files with `initial_sync` are reset to 0 instead."""
         numbers = {}
         for (rule, path), number in self._sequence_by_file.items():
             if number > until or not self._rules[rule].built:
@@ -48,7 +51,7 @@ class ChangeLog:
         self._sequence_by_file = numbers
 
     def pending_since(self, had: int, begun: int) -> PendingSync:
-        """For a container that has the changes up to `had`, and whose program began at `begun`."""
+        """Return the work for a container that is synced up to change `had` and whose process started at change `begun`."""
         files, restart, commands = dict[str, str](), False, dict[int, dict[str, Any]]()
         for (number, path), change in self._sequence_by_file.items():
             rule = self._rules[number]

@@ -1,4 +1,4 @@
-"""In which folders something may have changed: the kernel tells on Linux; elsewhere, and beyond its limits, one has to look."""
+"""Detects which directories may have changed. Uses inotify on Linux, and polls elsewhere or when inotify's limits are exceeded."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from contextlib import suppress
 
 from common import inotify
 
-SCAN_PAUSE_FACTOR = 20  # looking through all files takes at most one part in so many of the time
+SCAN_PAUSE_FACTOR = 20  # when polling, sleep at least this many times the duration of a full scan
 _EVENTS = (
     inotify.ATTRIBUTES | inotify.CLOSE_WRITE | inotify.MOVED_FROM | inotify.MOVED_TO | inotify.CREATE | inotify.DELETE
     | inotify.ONLY_DIR
 )  # fmt: skip
-_MAX_READS = 100  # reads of what waits: more may come all the time
+_MAX_READS = 100  # bounds draining, because events may keep arriving
 _LIMIT_ERRNOS = (errno.ENOSPC, errno.EMFILE, errno.ENOMEM)
 _LIMIT_WARNING = (
     "The kernel follows no more folders (fs.inotify.max_user_watches, max_user_instances), so all files are looked through from time "
@@ -25,10 +25,10 @@ _LIMIT_WARNING = (
 
 
 class DirectoryWatcher:
-    """`say` gets a sentence where the kernel could tell of changes, but not of so many. Close it."""
+    """Watches directories for changes, and must be closed. `say` receives a warning if inotify's limits force it to poll."""
 
     def __init__(self, say: Callable[[str], None]) -> None:
-        self.scan_duration = 0.0  # seconds that looking through all files took the last time
+        self.scan_duration = 0.0  # seconds that the last full scan took
         self._warn = say
         self._watched_directories: dict[int, str] = {}
         self._descriptor = -1
@@ -43,7 +43,7 @@ class DirectoryWatcher:
         self._descriptor = -1
 
     def watch(self, folder: str) -> None:
-        """A folder that is not there any more is none of our business."""
+        """Add a watch for a directory. A directory that no longer exists is ignored."""
         if self._descriptor < 0:
             return
         try:
@@ -59,7 +59,7 @@ class DirectoryWatcher:
             self._warn(_LIMIT_WARNING)
 
     def wait(self, seconds: float) -> set[str] | None:
-        """Folders in which something happened, after `seconds` at the latest; None: it may be anywhere."""
+        """Wait up to `seconds` for events and return the affected directories, or None if a full scan is needed."""
         if self._descriptor < 0:
             time.sleep(max(seconds, self.scan_duration * SCAN_PAUSE_FACTOR))
             return None

@@ -1,4 +1,4 @@
-"""Which of a stack's containers are to have what changed. Pure."""
+"""Selects the containers of a stack that should receive file changes. Does no I/O."""
 
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ Task = dict[str, Any]
 
 
 class TaskLocation(NamedTuple):
-    """Where a task is: the one that follows there, once its program has ended, goes on with its files. `slot`: a global service's is the
-    node."""
+    """Identifies a task's slot on a node. After a task exits, its successor at the same location keeps its files.
+
+    For a global service, `slot` is the node ID.
+    """
 
     service: str
     slot: str
@@ -23,7 +25,7 @@ class TaskLocation(NamedTuple):
 
 
 class SyncTarget(NamedTuple):
-    """`state`: the task's. `service`: its id."""
+    """Identifies a container to sync. `service` is the service ID and `state` the task's state."""
 
     place: TaskLocation
     service: str
@@ -36,7 +38,7 @@ class SyncTarget(NamedTuple):
 
 
 def find_sync_targets(stack: str, tasks: Iterable[Task]) -> Iterator[SyncTarget]:
-    """Containers that run or are about to and, of each slot that has nothing of the kind, the last one, if its program has ended."""
+    """Yield the containers that are running or starting. For a slot without a live task, yield the last one if it has exited."""
     slots = defaultdict[str, list[Task]](list)
     for task in sorted(tasks, key=lambda task: str(task["CreatedAt"])):
         slots[".".join(str(task["Name"]).removeprefix(f"{stack}_").split(".")[:2])].append(task)

@@ -1,4 +1,4 @@
-"""Images that rebuilds have replaced on the node that builds: they go when no container uses them any more."""
+"""Removes images that rebuilds have superseded on the build node, once no container uses them."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from cli.api.urls import image_api_path as image_path
 class ImagePruner:
     def __init__(self, client: Client) -> None:
         self._client = client
-        self._current_images: dict[str, tuple[str, str]] = {}  # by service: name and id
+        self._current_images: dict[str, tuple[str, str]] = {}  # service → (image name, ID)
         self._superseded = set[str]()
 
     def record_build(self, images: Mapping[str, tuple[str, str]]) -> None:
-        """(name, digest) by service, as building gives them."""
+        """Record newly built images, given as (name, digest) by service."""
         for service, (name, _) in images.items():
             id = str(self._client.get(image_path(name, "json"))["Id"])
             old_name, old_id = self._current_images.get(service, (name, id))
@@ -25,7 +25,7 @@ class ImagePruner:
             self._current_images[service] = name, id
 
     def prune(self) -> None:
-        """What is in use stays, for the next time."""
+        """Remove the superseded images. Those still in use are retried on the next call."""
         for name in tuple(self._superseded):
             try:
                 self._client.delete(image_path(name))

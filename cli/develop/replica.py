@@ -1,4 +1,4 @@
-"""One container of a service, wherever it is: what it lacks is brought into it, then its program is restarted or told."""
+"""Syncs files into one container on any node, then restarts it or runs its exec hooks."""
 
 from __future__ import annotations
 
@@ -22,39 +22,42 @@ from cli.develop.present import SyncTarget
 from cli.terminal.frames import FrameDecoder
 from common.backoff import Backoff
 
-_STARTUP_FAILURE_WINDOW = 10.0  # seconds after which a program that fails does so for other reasons than files that it lacked in the beginning
-_SYNC_SEMAPHORE = BoundedSemaphore(32)  # containers that are brought up to date
+_STARTUP_FAILURE_WINDOW = 10.0  # seconds after the first sync in which a failure is blamed on missing files
+_SYNC_SEMAPHORE = BoundedSemaphore(32)  # limits how many containers sync concurrently
 ExecHook = dict[str, Any]
 
 
 class ContainerSyncer:
-    """`name`: the task's. `had`: the last change that it had when it was seen first, `begun`: the last one there was. Each brings itself up
-    to date in a thread of its own, so that none waits for a node that does not answer."""
+    """Keeps one container in sync, using a separate thread so that an unresponsive node does not delay the others.
+
+    `name` is the task's name. `had` is the last change that the container had when it was first seen, and `begun` the latest
+    change at that time.
+    """
 
     def __init__(
         self, client: Client, seen: SyncTarget, name: str, had: int, begun: int, say: Callable[[str], None]
     ) -> None:
         self.target, self.synced_sequence, self.start_sequence = seen, had, begun
         self.error = ""
-        self._restart_pending = False  # its program, which has ended, has to run with what changed
-        self._first_synced_at = -math.inf  # until when it had none of its files
+        self._restart_pending = False  # the process has exited and must rerun with the changes
+        self._first_synced_at = -math.inf  # when the container first received its files
         self._client, self._id, self._name, self._report = client, seen.container, name, say
         self._thread: Thread | None = None
         self._backoff, self._retry_at = Backoff(1.0, 10.0), 0.0
 
     @property
     def can_sync(self) -> bool:
-        """Whether nothing is under way, and what failed may be tried again."""
+        """Whether no sync is in progress and the retry delay has passed."""
         return (self._thread is None or not self._thread.is_alive()) and time.monotonic() >= self._retry_at
 
     @property
     def needs_restart(self) -> bool:
-        """It has its files now, and its program has ended, and is to run again."""
+        """Whether the process has exited and should run again now that its files are synced."""
         in_vain = self.target.state == "failed" and time.monotonic() - self._first_synced_at < _STARTUP_FAILURE_WINDOW
         return self.target.has_exited and (self._restart_pending or in_vain)
 
     def mark_restarted(self) -> None:
-        """Another task runs it from now on."""
+        """Record that a new task has been started in place of this one."""
         self._restart_pending, self._first_synced_at = False, -math.inf
 
     def start_sync(self, due: PendingSync) -> None:
@@ -77,9 +80,9 @@ class ContainerSyncer:
             if self.target.has_exited:
                 self._restart_pending = self._restart_pending or due.restart
             elif (state := self._fetch_container_state()) == "exited" or (state == "created" and due.commands):
-                self._schedule_retry()  # its task will say so; commands need a program that runs
+                self._schedule_retry()  # wait for the task's state to update; hooks need a running process
                 return
-            elif state != "created":  # else it finds the files as they are now
+            elif state != "created":  # a process that has not started yet will see the new files
                 done += self._run_post_sync_actions(due)
             self.synced_sequence = self.start_sequence = due.until
             self.error = ""
@@ -116,17 +119,18 @@ class ContainerSyncer:
         return str(self._client.get(object_path("containers", self._id, "json"))["State"]["Status"])
 
     def _run_post_sync_actions(self, due: PendingSync) -> Iterator[str]:
-        """Restart the program that runs, or run the commands; what was done."""
+        """Restart the container and run the exec hooks as required, yielding a description of each action."""
         if due.restart:
             self._client.post(object_path("containers", self._id, "restart"))
             yield "restarted"
-        self.synced_sequence = self.start_sequence = due.until  # a command that fails would do so again
+        # a failed hook is not retried, since it would fail again
+        self.synced_sequence = self.start_sequence = due.until
         for hook in due.commands:
             self._run_hook(hook)
             yield f"ran {' '.join(hook['Command'])}"
 
     def _run_hook(self, hook: ExecHook) -> None:
-        """Its output is shown. Raises CliError where the command fails."""
+        """Run an exec hook and print its output. Raises CliError if it fails."""
         words = {"Cmd" if name == "Command" else name: value for name, value in hook.items()}
         made = self._client.post(
             object_path("containers", self._id, "exec"), {**words, "AttachStdout": True, "AttachStderr": True}
@@ -142,7 +146,10 @@ class ContainerSyncer:
 
 
 def _split_uploads_and_removals(files: Mapping[str, str], tops: Collection[str]) -> tuple[dict[str, str], list[str]]:
-    """What a container gets, and what it has to remove first: not what goes by itself when a file or a link takes its folder's place."""
+    """Split files into those to upload and those to remove first.
+
+    Paths whose parent directory is being replaced by a file or symlink disappear with it and need no removal.
+    """
     gone = {target for target, path in files.items() if _is_deleted(path, tops)}
     kept = {target: path for target, path in sorted(files.items()) if target not in gone}
     flat = {target for target, path in kept.items() if os.path.islink(path) or not os.path.isdir(path)}
@@ -152,7 +159,10 @@ def _split_uploads_and_removals(files: Mapping[str, str], tops: Collection[str])
 
 
 def _is_deleted(path: str, tops: Collection[str]) -> bool:
-    """One that cannot be looked at may be there. What a link in the place of its folder leads to is another file."""
+    """Return whether a file was deleted.
+
+    An inaccessible file may still exist. A file whose parent directory became a symlink counts as deleted.
+    """
     folder = path
     while folder not in tops:
         folder = os.path.dirname(folder)
@@ -168,7 +178,7 @@ def _is_deleted(path: str, tops: Collection[str]) -> bool:
 
 
 def _outermost_paths(paths: Iterable[str]) -> Iterator[str]:
-    """Without what lies in others."""
+    """Yield the paths that are not inside another of the paths."""
     last = ""
     for path in sorted(paths, key=lambda path: path.split("/")):
         if not last or not path.startswith(f"{last}/"):
@@ -182,7 +192,7 @@ def _pack_files(files: Mapping[str, str]) -> Iterator[bytes]:
             try:
                 yield from tar_member(archive, path, target, owner=False)
             except FileNotFoundError:
-                continue  # the next look tells of that
+                continue  # the next scan reports the deletion
             except OSError as error:
                 raise CliError(f"cannot read {path}: {error.strerror or error}") from None
     yield bytes(2 * tarfile.BLOCKSIZE)

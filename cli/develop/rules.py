@@ -1,4 +1,4 @@
-"""The key `develop.watch` of a project's services, with what it means on this machine."""
+"""Resolves the `develop.watch` entries of a project's services into rules for local paths."""
 
 from __future__ import annotations
 
@@ -19,12 +19,16 @@ from common.compose.values import as_list, as_str
 from common.composefile.load import Compose
 from common.dockerignore import IgnoreMatcher, parse_dockerignore
 
-# What editors write beside a file while it is being saved, as docker compose knows it, and their folders and git's.
+# Editors' temporary files (the same set as Docker Compose), and the metadata directories of git and IDEs.
 _TEMPORARY_FILE_PATTERN = re.compile(r"4913|.*~|\.#.*|\..*\.sw[nopx]|.*___jb_(old|tmp)___|\.git|\.idea")
 
 
 class Rule(NamedTuple):
-    """`top`: the folder or file that is followed; `files`: what counts there; `built`: the service's image is made with it."""
+    """Represents one resolved `develop.watch` entry.
+
+    `top` is the watched file or directory, and `files` filters the paths under it. `built` is true if `top` is inside the
+    service's build context.
+    """
 
     service: str
     trigger: WatchRule
@@ -37,7 +41,7 @@ class Rule(NamedTuple):
         return self.trigger.action
 
     def container_path(self, path: str) -> str:
-        """Where a file belongs in the container, without the first slash."""
+        """Map a local path to its path in the container, without the leading slash."""
         target = self.trigger.target
         if path == self.top and target.endswith("/"):
             target += os.path.basename(path)
@@ -45,7 +49,7 @@ class Rule(NamedTuple):
 
 
 def load_watch_rules(project: Project, *, builds: bool = True) -> list[Rule]:
-    """Of the services that are meant. `builds`: images may be built. Raises CliError."""
+    """Return the watch rules of the selected services. `builds` is false with --no-build. Raises CliError."""
     compose, contexts = project.compose, plan_builds(project)
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
         found = [
@@ -65,7 +69,7 @@ def load_watch_rules(project: Project, *, builds: bool = True) -> list[Rule]:
 def _resolve_trigger(
     trigger: WatchRule, name: str, compose: Compose, build: ServiceBuild | None, *, builds: bool
 ) -> Iterator[Rule]:
-    """Nothing where the container sees the folder itself. Raises Fault."""
+    """Yield the rule for a trigger, or nothing if the path to sync is already bind-mounted. Raises Fault."""
     _check_trigger(trigger, build, builds=builds)
     top = os.path.realpath(compose.resolve_path(trigger.path))
     if trigger.syncs and any(
@@ -85,7 +89,7 @@ def _resolve_trigger(
 
 
 def _check_trigger(trigger: WatchRule, build: ServiceBuild | None, *, builds: bool) -> None:
-    """What a deploy alone need not know. Raises Fault."""
+    """Check the requirements that matter only for watching, not for a plain deploy. Raises Fault."""
     if trigger.action == REBUILD and not build:
         raise ComposeError(f"{trigger.where}.action", "there is nothing to rebuild: the service has no build")
     if trigger.action == REBUILD and not builds:
@@ -97,7 +101,10 @@ def _check_trigger(trigger: WatchRule, build: ServiceBuild | None, *, builds: bo
 
 
 def _project_definition_files(compose: Compose, context: str, dockerfile: str) -> set[str]:
-    """Files that say how containers are made, and belong in none. Secrets have their own way to those that may have them."""
+    """Return the files that are never synced: compose files, the Dockerfile, .dockerignore and secrets.
+
+    Secrets are delivered separately, and only to the containers that may read them.
+    """
     files = [os.path.join(compose.directory, name) for name in COMPOSE_FILE_NAMES]
     secrets = [
         compose.resolve_path(str(secret["file"])) for secret in compose["secrets"].values() if secret.get("file")
@@ -119,7 +126,7 @@ def _is_within(path: str, folder: str) -> bool:
 
 
 class PathPatterns:
-    """Those of a .dockerignore, for the paths below `folder`. Raises InvalidArgument."""
+    """Matches paths under `folder` against .dockerignore patterns. Raises InvalidArgument."""
 
     def __init__(self, folder: str, text: str) -> None:
         self._root_prefix = folder.rstrip("/") + "/"
@@ -133,9 +140,10 @@ class PathPatterns:
 
 
 class FileFilter:
-    """Which files below a folder are followed: not what editors and git write for themselves, nor what the project leaves out.
+    """Selects the files to watch, skipping editor and git files and those that the project ignores.
 
-    `left_out`: whoever fits one of these is out. `included`: where there is one, only what fits it counts. `never`: paths.
+    Paths that match any of `left_out` are excluded. If `included` is given, a path must match it. `never` lists exact paths to
+    exclude.
     """
 
     def __init__(
@@ -149,11 +157,11 @@ class FileFilter:
         return self.should_scan(path, folder=False) and self.is_included(path)
 
     def is_included(self, path: str) -> bool:
-        """Whether a file counts that is looked at."""
+        """Return whether a path matches the include patterns, if there are any."""
         return self._include_patterns is None or self._include_patterns.matches(path)
 
     def should_scan(self, path: str, *, folder: bool) -> bool:
-        """Whether the file counts by its name, or the folder may have such files."""
+        """Return whether a file passes the exclusions, or whether a directory may contain files that do."""
         if path in self._excluded_paths or _TEMPORARY_FILE_PATTERN.fullmatch(path.rpartition("/")[2]):
             return False
         return not any(

@@ -1,4 +1,4 @@
-"""From changed files to containers that have them: `shoal up --watch` and `shoal watch`, until Ctrl-C."""
+"""Runs the main loop of `shoal up --watch` and `shoal watch`."""
 
 from __future__ import annotations
 
@@ -33,13 +33,17 @@ from cli.visible import escape_multiline
 from common.compose.develop import REBUILD
 from common.compose.names import STACK_LABEL
 
-TASK_POLL_INTERVAL = 1.0  # seconds between two looks at what tasks there are
-DEBOUNCE_DELAY = 0.3  # seconds without a change after which a batch of changes is complete
-MAX_BATCH_DURATION = 5.0  # seconds that a batch takes at most: some programs write all the time
+TASK_POLL_INTERVAL = 1.0  # seconds
+DEBOUNCE_DELAY = 0.3  # seconds without a change that complete a batch
+MAX_BATCH_DURATION = 5.0  # seconds; some processes write continuously
 
 
 class WatchSession:
-    """Begin it before images are built: what changes from then on is in no image. Raises CliError for what is wrong in the file."""
+    """Watches a project's files and syncs or rebuilds its services.
+
+    Create it before building images, so that changes made during the build are detected. Raises CliError if the watch rules are
+    invalid.
+    """
 
     def __init__(
         self, client: Client, project: Project, *, builds: bool = True, quiet: bool = False, prune: bool = False
@@ -50,10 +54,8 @@ class WatchSession:
         self._trees = [FileTree(rule.top, rule.files, self._watcher.watch) for rule in self._rules]
         self._change_logs = {rule.service: ChangeLog(self._rules) for rule in self._rules}
         self._names = NameResolver(client)
-        self._syncers: dict[str, ContainerSyncer] = {}  # by container
-        self._inherited_sequences: dict[
-            TaskLocation, int
-        ] = {}  # the last change that programs find there which were started again
+        self._syncers: dict[str, ContainerSyncer] = {}  # by container ID
+        self._inherited_sequences: dict[TaskLocation, int] = {}  # last synced change that a restarted task inherits
         self._deploy_monitor: DeploymentMonitor | None = None
         self._last_messages: dict[str, str] = {}
         self._stack_removed = False
@@ -74,12 +76,12 @@ class WatchSession:
         self._watcher.close()
 
     def record_build(self, images: Mapping[str, tuple[str, str]]) -> None:
-        """(name, digest) by service: those that it had before are to go."""
+        """Record newly built images, given as (name, digest) by service, so that their predecessors are pruned."""
         if self._pruner:
             self._pruner.record_build(images)
 
     def run(self, plan: Plan | None = None) -> None:
-        """Until the stack is gone. `plan`: of a deploy that is under way."""
+        """Watch files until the stack is removed. `plan` is that of a deployment in progress, if any."""
         self._deploy_monitor = DeploymentMonitor(self._client, plan) if plan else None
         _print_status(f"Watching the files of {', '.join(sorted(self._change_logs))}")
         asked = 0.0
@@ -95,7 +97,7 @@ class WatchSession:
             self._start_syncs()
 
     def _collect_changes(self) -> dict[int, set[str]]:
-        """Paths by rule, once nothing more changes for a moment."""
+        """Collect changed paths by rule index until the changes pause."""
         found: dict[int, set[str]] = {}
         news, end = self._scan_trees(self._watcher.wait(TASK_POLL_INTERVAL)), time.monotonic() + MAX_BATCH_DURATION
         while news:
@@ -132,12 +134,12 @@ class WatchSession:
             self._rebuild([*rebuilt])
 
     def _rebuild(self, names: list[str]) -> None:
-        """New tasks take the place of the old ones by the service's update_config, as after `shoal up`."""
+        """Rebuild and redeploy services. As with `shoal up`, their tasks are replaced according to `update_config`."""
         consumers = [name for name, builder in find_image_builders(self._project).items() if builder in names]
         project, client = self._project._replace(only=[*names, *consumers]), self._client
         node = DeployNode(client)
         until = {name: self._change_logs[name].last_sequence for name in names}
-        self._inherited_sequences.clear()  # they get other images
+        self._inherited_sequences.clear()  # the new tasks use new images
         _print_status(f"Building {', '.join(names)}")
         try:
             built = build_project_images(node, project, StatusLines(names, quiet=self._hide_progress, live=False))
@@ -151,7 +153,7 @@ class WatchSession:
         self._deploy_monitor = DeploymentMonitor(client, plan)
 
     def _poll_tasks(self) -> None:
-        """What tasks there are now, and how the last update goes."""
+        """Refresh the list of containers and report the progress of the last update."""
         label = {"label": [f"{STACK_LABEL}={self._project.name}"]}
         tasks = self._client.get("/tasks", filters=label)
         self._stack_removed = not tasks and not self._client.get("/services", filters=label)
@@ -181,14 +183,15 @@ class WatchSession:
         return found
 
     def _restart_exited_services(self) -> None:
-        """Programs that had ended: all of a service start together, so all have their files before."""
+        """Restart services whose tasks have exited. These start together, so wait until all of them are synced."""
         for id, name in {
             (one.target.service, one.target.place.service) for one in self._syncers.values() if one.needs_restart
         }:
             ended = [one for one in self._syncers.values() if one.target.has_exited and one.target.service == id]
             if any(one.synced_sequence < self._change_logs[name].last_sequence and not one.error for one in ended):
                 continue
-            if any(now.wanted for _, now in fetch_service_health(self._client, id=[id])):  # nobody has stopped it
+            # unless the user stopped the service
+            if any(now.wanted for _, now in fetch_service_health(self._client, id=[id])):
                 self._inherited_sequences |= {one.target.place: one.synced_sequence for one in ended if not one.error}
                 self._client.post(f"/shoal/v1/cluster{object_path('services', id, 'start')}")
                 _print_status(f"{name}: starts again")
@@ -208,6 +211,6 @@ class WatchSession:
 
 
 def _print_status(text: str) -> None:
-    """As one piece: logs are written meanwhile."""
+    """Print a message in a single write, because logs are printed concurrently."""
     sys.stderr.write(f"{escape_multiline(text)}\n")
     sys.stderr.flush()

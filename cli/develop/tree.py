@@ -1,4 +1,4 @@
-"""A folder, or a single file, as it was at the last look, and what differs now. Links are files of their own and lead nowhere."""
+"""Detects changes in a directory or a single file by comparing it with the previous scan. Symlinks inside it are not followed."""
 
 from __future__ import annotations
 
@@ -9,16 +9,19 @@ from contextlib import suppress
 
 from cli.develop.rules import FileFilter
 
-MAX_WATCHED_FILES = 300_000  # files and folders: each costs some memory, and time where nobody tells of changes
-FileSignature = tuple[int, int, int, int]  # mode, inode, size, time of the last change; a folder's last two are 0
+MAX_WATCHED_FILES = 300_000  # each entry costs memory, and scan time when polling
+FileSignature = tuple[int, int, int, int]  # mode, inode, size, mtime; the last two are 0 for a directory
 
 
 class TooManyFiles(Exception):
-    """The folder has more than MOST files."""
+    """The tree has more than MAX_WATCHED_FILES entries."""
 
 
 class FileTree:
-    """`watch` is called with each folder before it is read, so that no later change is missed. Raises TooMany."""
+    """Holds the last scan of a watched path. Scanning raises TooManyFiles.
+
+    `watch` is called with each directory before it is read, so that no later change is missed.
+    """
 
     def __init__(self, top: str, files: FileFilter, watch: Callable[[str], None]) -> None:
         self._root = top
@@ -29,8 +32,10 @@ class FileTree:
         self._entry_count = 0
 
     def scan_changes(self, folders: Collection[str] | None = None) -> list[str]:
-        """Paths that came, changed or went since the last look: in `folders`, or anywhere. Outer folders go first: a link may have taken
-        the place of an inner one."""
+        """Return the paths added, modified or deleted since the last scan, checking only `folders` if given.
+
+        Parents are scanned first, because a symlink may have replaced a subdirectory.
+        """
         before, self._root_signature = self._root_signature, _path_signature(self._root)
         if not _is_directory(self._root_signature):
             self._watch(os.path.dirname(self._root))
@@ -50,7 +55,7 @@ class FileTree:
         ]
 
     def all_paths(self) -> list[str]:
-        """All that was there at the last look and counts, but for folders that have something in them."""
+        """Return all watched paths from the last scan, except non-empty directories."""
         if not _is_directory(self._root_signature):
             return [self._root] if self._root_signature else []
         paths = (
@@ -80,7 +85,7 @@ class FileTree:
                 yield from self._drop_directory(path)
 
     def _read_directory(self, folder: str) -> dict[str, FileSignature]:
-        """Nothing of a folder that went meanwhile, or is not ours to read."""
+        """List a directory's entries. A deleted or unreadable directory has none."""
         known, found = self._directories.get(folder, {}), dict[str, FileSignature]()
         with suppress(OSError), os.scandir(folder) as entries:
             for entry in entries:
@@ -93,7 +98,7 @@ class FileTree:
         return found
 
     def _drop_directory(self, folder: str) -> Iterator[str]:
-        """What was in a folder that is none any more."""
+        """Forget a directory that was deleted or replaced, and yield its former contents."""
         for name, mark in (before := self._directories.pop(folder, {})).items():
             path = f"{folder}/{name}"
             if self._should_report(path, mark):
@@ -103,7 +108,10 @@ class FileTree:
         self._entry_count -= len(before)
 
     def _should_report(self, path: str, mark: FileSignature | None) -> bool:
-        """A folder may be known only for what is in it; of files only those are that are looked at."""
+        """Return whether a change to a tracked path is reported.
+
+        A directory may be tracked only for its contents, whereas tracked files have already passed the exclusions.
+        """
         return self._filter.is_watched(path) if _is_directory(mark) else self._filter.is_included(path)
 
 

@@ -1,1 +1,1 @@
-"""Options and commands as this command line has them: declared without click, read without it where a line is as it should be."""
+"""Declares commands and options, and parses valid command lines without importing click."""

@@ -1,4 +1,4 @@
-"""Options that name the place of their value in the request's body, so that a command line becomes JSON by one walk."""
+"""Declares options that map directly to fields of a JSON request body."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def field_option(to: str, *names: str, shape: Callable[[Any], Any] | None = None, **attrs: Any) -> Decorator:
-    """An option whose value goes to `to`, a dotted path as "HostConfig.Memory"; `shape` changes it on its way."""
+    """Declare an option whose value is stored at the dotted path `to`, such as "HostConfig.Memory". `shape` converts the value first."""
     if attrs.get("is_flag"):
         attrs.setdefault("default", None)
     return declare_parameter(Parameter(names, attrs, to, shape))
@@ -30,7 +30,7 @@ def field_list(to: str, *names: str, shape: Callable[[Any], Any] = list, **attrs
 
 
 def option_group(*decorators: Decorator) -> Decorator:
-    """One decorator of many, in the order in which the help shows them."""
+    """Combine decorators into one. The help lists their options in the given order."""
 
     def decorate(function: Function) -> Function:
         for decorator in reversed(decorators):
@@ -41,7 +41,7 @@ def option_group(*decorators: Decorator) -> Decorator:
 
 
 def build_request_body(ctx: Context) -> Body:
-    """The request's body that the fields given on this command line make up."""
+    """Build the request body from the field options given on the command line."""
     result: Body = {}
     for parameter in ctx.command.parameters:
         value = ctx.params.get(parameter.name) if parameter.to else None
@@ -51,7 +51,7 @@ def build_request_body(ctx: Context) -> Body:
 
 
 def set_path(into: Body, path: str, value: Any) -> None:
-    """Set the value at a dotted path, making the objects on the way; a map is merged into one that is there."""
+    """Set the value at a dotted path, creating missing parents. A dict is merged into an existing dict."""
     *parents, last = path.split(".")
     for name in parents:
         if into.get(name) is None:

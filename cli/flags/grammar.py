@@ -1,8 +1,7 @@
-"""What a command line may hold, as the commands declare it: options and arguments, and errors in what was given.
+"""Provides the declarations for commands, options and arguments, and the usage errors.
 
-Light on purpose, as all that an ordinary command needs: loading click, `typing` or `re` takes longer than the command itself.
-quick.py reads lines that are as they should be by these declarations. For all else, help, slips and completion, full.py makes click's
-commands of them.
+This module is deliberately light: importing click, `typing` or `re` takes longer than a typical command. cli/flags/quick.py
+parses valid command lines from these declarations. For help, errors and completion, cli/full.py converts them to click commands.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class UsageError(Exception):
-    """Wrong usage, in a sentence; how to get help is said behind it."""
+    """The command was used incorrectly. A pointer to --help is printed after the message."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message)
@@ -31,13 +30,14 @@ class UsageError(Exception):
 
 
 class BadParameter(UsageError):
-    """The value of one option is wrong."""
+    """An option has an invalid value."""
 
 
 class Parameter:
-    """An option by its names ("-a", "--all"), or an argument without any; `attrs` as click has them. `name`: the function's parameter.
+    """Declares an option, which has names such as "-a" and "--all", or a positional argument, which has none.
 
-    `to` is the place of its value in a request's body, "HostConfig.Memory", and `shape` changes the value on its way there.
+    `attrs` are click's keyword arguments, and `name` is the parameter of the command function. `to` is the value's dotted path in
+    the request body, such as "HostConfig.Memory", and `shape` converts the value before it is stored there.
     """
 
     def __init__(
@@ -54,14 +54,14 @@ class Parameter:
 
     @property
     def default(self) -> Any:
-        """The value where nothing was given."""
+        """The value used if the parameter is not given."""
         if "default" in self.attrs:
             return self.attrs["default"]
         return () if self.is_multiple else False if self.is_flag else None
 
 
 class Choice:
-    """One of some words."""
+    """Accepts one of a fixed set of strings."""
 
     def __init__(self, choices: Iterable[str]) -> None:
         self.choices = tuple(choices)
@@ -73,7 +73,7 @@ class Choice:
 
 
 class FloatRange:
-    """A decimal number, both ends included."""
+    """Accepts a decimal number within an inclusive range."""
 
     def __init__(self, low: float, high: float) -> None:
         self.low, self.high = low, high
@@ -86,7 +86,7 @@ class FloatRange:
 
 
 class Context:
-    """One command as it was called: `params` by name, the client's `session`."""
+    """Represents one invocation of a command, with its parsed `params` and the client's `session`."""
 
     def __init__(self, command: Command, params: dict[str, Any], session: Session | None, path: str) -> None:
         self.command, self.params, self.path = command, params, path
@@ -99,8 +99,10 @@ class Context:
 
 
 class Command:
-    """A function with what its line may hold. `usage` is the tail of its usage line; options after the first argument belong to it if
-    `interspersed`."""
+    """Pairs a command function with its declared parameters.
+
+    `usage` is the tail of the usage line. If `interspersed`, options may also follow positional arguments.
+    """
 
     def __init__(self, function: Function, usage: str, examples: Sequence[str], interspersed: bool) -> None:
         self.function, self.usage, self.examples, self.interspersed = function, usage, examples, interspersed
@@ -121,7 +123,7 @@ _context: Context | None = None
 
 
 def current_invocation() -> Context:
-    """The command that runs."""
+    """Return the context of the running command."""
     assert _context is not None
     return _context
 
@@ -129,12 +131,12 @@ def current_invocation() -> Context:
 def command(
     usage: str = "", *, examples: Sequence[str] = (), interspersed: bool = True
 ) -> Callable[[Function], Command]:
-    """Make a function a command; its docstring is the help beyond the catalog's line."""
+    """Turn a function into a command. Its docstring appears in the help, after the summary from the catalog."""
     return lambda function: Command(function, usage, examples, interspersed)
 
 
 def option(*words: str, **attrs: Any) -> Decorator:
-    """Declare an option: its names, another name for the function's parameter where that is needed, and click's attributes."""
+    """Declare an option by its flags, an optional name for the function parameter, and click's keyword arguments."""
     return declare_parameter(Parameter(words, attrs))
 
 
@@ -151,7 +153,7 @@ def declare_parameter(parameter: Parameter) -> Decorator:
 
 
 def pass_session(function: Function) -> Function:
-    """Give the command the client's session first."""
+    """Pass the client's session as the command's first argument."""
     function.__dict__["first"] = "session"
     return function
 
@@ -162,18 +164,18 @@ def pass_context(function: Function) -> Function:
 
 
 def trailing_args(name: str = "words") -> Decorator:
-    """The rest of the line, untouched: a command and its arguments."""
+    """Declare an argument that takes the rest of the command line, such as a command and its arguments."""
     return argument(name, nargs=-1)
 
 
 def echo(text: str, *, err: bool = False) -> None:
-    """Print a line at once, on stderr behind what stdout has so far."""
+    """Print and flush a line, escaping control characters. Stdout is flushed first to keep both streams in order."""
     sys.stdout.flush()
     print(escape_multiline(text), file=sys.stderr if err else sys.stdout, flush=True)
 
 
 class as_usage_error:  # noqa: N801 (a context manager reads as a verb)
-    """Within the block a ValueError, as the parsers raise it, is wrong usage."""
+    """Converts a ValueError raised in the block, as the value parsers do, into a UsageError."""
 
     def __enter__(self) -> None:
         return None

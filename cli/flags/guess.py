@@ -1,4 +1,4 @@
-"""What somebody meant whose command line has a command, option or argument that is not there."""
+"""Suggests corrections for unknown commands, unknown options and extra arguments."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from cli.catalog import ROOT, CommandEntry, load_command
 from cli.flags.grammar import Command
 from common.meant import closest_match
 
-_PROGRAM_NAMES = ("compose", "docker", "docker-compose", "shoal")  # typed before the command by habit
+_PROGRAM_NAMES = ("compose", "docker", "docker-compose", "shoal")  # typed before the command out of habit
 _COMMAND_ALIASES = {"list": "ls", "remove": "rm", "delete": "rm"}
 _ALTERNATIVE_COMMANDS = {
     "shoal ls": ["shoal ps", "shoal service ls", "shoal images"],
@@ -22,11 +22,11 @@ _OPTION_SYNONYMS = {
     "--background": "--detach",
     "--scale": "--replicas",
 }
-_MAX_SUGGESTIONS = 3  # commands that a sentence names
+_MAX_SUGGESTIONS = 3
 
 
 def unknown_command_message(path: str, table: Mapping[str, CommandEntry], args: Sequence[str]) -> str:
-    """The sentence about args[0], which is no command of `table`."""
+    """Return the error message for args[0], which is not a command in `table`."""
     name = _COMMAND_ALIASES.get(args[0], args[0])
     if table is ROOT and name in _PROGRAM_NAMES and args[1:] and (found := _matching_commands(args[1])):
         return f"there is no `{path} {name}`: write `{found[0]}`"
@@ -40,7 +40,7 @@ def unknown_command_message(path: str, table: Mapping[str, CommandEntry], args: 
 
 
 def _matching_commands(name: str) -> list[str]:
-    """The commands that a word can mean, each as it is typed; the short one alone where there is one."""
+    """Return the full commands that a word may refer to, or only the top-level command if there is one."""
     name = _COMMAND_ALIASES.get(name, name)
     if name in ROOT:
         return [f"shoal {name}"]
@@ -51,7 +51,7 @@ def _matching_commands(name: str) -> list[str]:
 
 
 def closest_option(name: str, known: Collection[str]) -> str:
-    """The option of a command that was meant; "" where none is near."""
+    """Return the known option that is closest to `name`, or "" if none is close."""
     if not name.startswith("--"):
         return ""
     also = {word: other for word, other in _OPTION_SYNONYMS.items() if other in known}
@@ -60,7 +60,7 @@ def closest_option(name: str, known: Collection[str]) -> str:
 
 
 def extra_arguments_message(path: str, declared: Command, words: Sequence[str]) -> str:
-    """The sentence about arguments of which a command takes none, or fewer."""
+    """Return the error message for more arguments than the command accepts."""
     if any(not parameter.names for parameter in declared.parameters):
         return f"too many arguments: {' '.join(words)}. Write `{path} {declared.usage}`"
     filtered = any("--filter" in parameter.names for parameter in declared.parameters)
@@ -70,7 +70,7 @@ def extra_arguments_message(path: str, declared: Command, words: Sequence[str]) 
 
 
 def command_for_misplaced_option(name: str, args: Sequence[str]) -> str:
-    """The command in the line that has an option which was written before it."""
+    """Return the command in `args` that accepts the option `name`, which was written before it, or ""."""
     word = next((word for word in args if word in ROOT), "")
     if not word or isinstance(ROOT[word].target, dict):
         return ""

@@ -1,6 +1,6 @@
-"""Reads a command line that is as it should be. What is anything else, it leaves to full.py, which says why.
+"""Parses valid command lines without click. Anything else is left to cli/full.py, which reports the error.
 
-The rules are those of click, with Docker's switches that take a value (--detach=false).
+The rules are click's, plus Docker's boolean flags with a value (--detach=false).
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ BOOLEAN_VALUES = {"1": True, "t": True, "true": True, "0": False, "f": False, "f
 
 
 class FallbackToClick(Exception):
-    """The line is not as it should be, or asks for what is not here."""
+    """The command line is invalid, or needs a feature that only click provides."""
 
 
 def parse_command(command: Command, args: list[str], session: Session | None, path: str) -> Context:
-    """Raises Unsure."""
+    """Parse a command's arguments into a context. Raises FallbackToClick."""
     given, rest = split_options(command, args)
     _assign_arguments(command, given, rest)
     context = Context(command, {}, session, path)
@@ -31,7 +31,7 @@ def parse_command(command: Command, args: list[str], session: Session | None, pa
 
 
 def split_options(command: Command, args: list[str]) -> tuple[dict[Parameter, list[Any]], list[str]]:
-    """(the options with their values as texts, in order; what is none). Raises Unsure."""
+    """Return (the raw values of each option, in order; the positional arguments). Raises FallbackToClick."""
     options = {name: parameter for parameter in command.parameters for name in parameter.names}
     given: dict[Parameter, list[Any]] = {}
     rest: list[str] = []
@@ -51,7 +51,7 @@ def split_options(command: Command, args: list[str]) -> tuple[dict[Parameter, li
 
 
 def _parse_option(arg: str, left: list[str], options: dict[str, Parameter]) -> list[tuple[Parameter, Any]]:
-    """--name VALUE, --name=VALUE, --switch[=false], -n VALUE, -nVALUE, -abc."""
+    """Parse one of --name VALUE, --name=VALUE, --flag[=false], -n VALUE, -nVALUE and -abc."""
     name, equals, text = arg.partition("=")
     found = options.get(name)
     if found is not None and found.is_flag:
@@ -76,7 +76,7 @@ def _parse_option(arg: str, left: list[str], options: dict[str, Parameter]) -> l
 
 
 def _assign_arguments(command: Command, given: dict[Parameter, list[Any]], rest: list[str]) -> None:
-    """Deal out what is no option; one argument may take any number."""
+    """Assign the positional arguments to their parameters, one of which may be variadic."""
     arguments = [parameter for parameter in command.parameters if not parameter.names]
     for number, parameter in enumerate(arguments):
         behind = len(arguments) - number - 1
@@ -91,7 +91,7 @@ def _assign_arguments(command: Command, given: dict[Parameter, list[Any]], rest:
 
 
 def fill_params(command: Command, given: dict[Parameter, list[Any]], context: Context) -> None:
-    """Set the context's params: the defaults, then what was given, in its order. Raises Unsure."""
+    """Set the context's params: first the defaults, then the given values in order. Raises FallbackToClick."""
     for parameter in (*(p for p in command.parameters if p not in given), *given):
         if parameter.required and parameter not in given:
             raise FallbackToClick
@@ -106,7 +106,7 @@ def fill_params(command: Command, given: dict[Parameter, list[Any]], context: Co
 
 
 def _default_value(parameter: Parameter) -> Any:
-    """One that is written as a user would write it is read as that."""
+    """Return the default value. A string default is parsed like user input if the parameter has a type."""
     default = parameter.default
     return _convert_value(parameter, [default]) if isinstance(default, str) and "type" in parameter.attrs else default
 

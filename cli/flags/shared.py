@@ -1,4 +1,4 @@
-"""Options that many commands have in common: --format, --json, --filter, --quiet, --no-trunc, --force."""
+"""Declares options that many commands share: --format, --json, --filter, --quiet, --no-trunc and --force."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def _parse_filters(ctx: grammar.Context, param: grammar.Parameter, values: tuple
 
 
 def filter_option(example: str, *names: str) -> Decorator:
-    """--filter name=value, repeatable, as {name: [values]}."""
+    """Declare a repeatable --filter name=value, parsed into {name: [values]}."""
     return grammar.option(
         *(names or ("-f", "--filter")),
         "filters",
@@ -67,7 +67,7 @@ def filter_option(example: str, *names: str) -> Decorator:
 
 
 def names_argument(metavar: str, *, required: bool = True) -> Decorator:
-    """One or more names of objects, as the parameter `names`."""
+    """Declare one or more object names, passed as the parameter `names`."""
     return grammar.argument("names", nargs=-1, required=required, metavar=f"{metavar} [{metavar}...]")
 
 

@@ -1,6 +1,6 @@
-"""Switches written with a value, as Docker takes them: --detach=false, -i=true.
+"""Supports Docker's boolean flags with a value, such as --detach=false and -i=true.
 
-click's flags take no value, so such arguments are found and taken out before click parses the rest.
+Flags in click take no value, so these arguments are extracted before click parses the rest.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _BOOLEAN_VALUES = {"1": True, "t": True, "true": True, "0": False, "f": False, "
 def extract_bool_flags(
     args: Sequence[str], params: Sequence[click.Parameter], interspersed: bool
 ) -> tuple[list[str], dict[str, bool]]:
-    """Split `args` into what click is to parse and the switches that came with a value, by parameter name."""
+    """Split `args` into the arguments for click and the boolean flags given with a value, keyed by parameter name."""
     options = {name: p for p in params if isinstance(p, click.Option) for name in (*p.opts, *p.secondary_opts)}
     rest: list[str] = []
     given: dict[str, bool] = {}
@@ -43,7 +43,7 @@ def _parse_bool_value(arg: str, option: click.Option) -> bool:
 
 
 def _consumes_next_arg(arg: str, option: click.Option | None, options: dict[str, click.Option]) -> bool:
-    """True where the next argument is this one's value: --name, -n, or the last letter of -itn."""
+    """Return whether the next argument is this option's value, as after --name, -n or the last letter of -itn."""
     if arg.startswith("--") or option is not None:
         return option is not None and "=" not in arg and not option.is_flag and not option.count
     for position, letter in enumerate(arg[1:], 2):

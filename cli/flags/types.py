@@ -1,4 +1,4 @@
-"""Types of option values, each over a pure parser that raises ValueError with the sentence for the user."""
+"""Defines option value types. Each wraps a pure parser that raises ValueError with a message for the user."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 class ValueType:
-    """A value read by `read`; `name` is what the help calls it."""
+    """Defines a value type that is parsed by `read` and shown as `name` in the help."""
 
     def __init__(self, name: str, read: Callable[[str], Any]) -> None:
         self.name, self.read = name, read

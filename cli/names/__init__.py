@@ -1,1 +1,1 @@
-"""Services, tasks and stacks by their names, where Docker knows containers only."""
+"""Lets commands that take only containers in Docker also accept the names of services, tasks and stacks."""

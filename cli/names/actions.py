@@ -1,4 +1,4 @@
-"""What stop, start, restart and kill do with a service or a stack."""
+"""Implements stop, start, restart, wait and kill for services and stacks."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ CLUSTER_PATH = "/shoal/v1/cluster"
 
 
 def stop_in_order(client: Client, services: Iterable[Service], timeout: int | None) -> None:
-    """One after another, those first that depend on others. `timeout`: seconds before the tasks are killed, instead of their own."""
+    """Stop services one at a time, dependents first. If `timeout` is given, kill tasks that still run after that many seconds."""
     for service in reversed(sort_by_dependencies(services)):
         tasks, begun = running_tasks(client, service), time.monotonic()
         client.post(CLUSTER_PATH + object_path("services", service["ID"], "stop"))
@@ -31,7 +31,7 @@ def stop_in_order(client: Client, services: Iterable[Service], timeout: int | No
 
 
 def start_and_wait(client: Client, services: Iterable[Service]) -> None:
-    """All of them, then wait: their managers keep the order. Raises CliError with why one does not run."""
+    """Start all services, then wait for them; the managers enforce the order. Raises CliError with the reason if one does not run."""
     services = sort_by_dependencies(services)
     for service in services:
         client.post(CLUSTER_PATH + object_path("services", service["ID"], "start"))
@@ -46,7 +46,7 @@ def start_and_wait(client: Client, services: Iterable[Service]) -> None:
 
 
 def restart_in_order(client: Client, services: Iterable[Service], timeout: int | None, signal: str | None) -> None:
-    """The programs in their containers, one after another. The next one follows when the last one is healthy. What has ended runs again."""
+    """Restart containers in place, one at a time, waiting for each to become healthy. Exited tasks run again."""
     for service in sort_by_dependencies(_with_restart_dependents(client, services)):
         tasks = running_tasks(client, service)
         for task in tasks:
@@ -60,11 +60,11 @@ def restart_in_order(client: Client, services: Iterable[Service], timeout: int |
 
 
 def _with_restart_dependents(client: Client, services: Iterable[Service]) -> list[Service]:
-    """Also those of their stacks that depend on one of them with `restart`."""
+    """Add the services of the same stacks that depend on one of `services` with `restart: true`."""
     found = {service["Spec"]["Name"]: service for service in services}
     for stack in {service_stack_name(service) for service in found.values()} - {""}:
         others = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
-        for _ in others:  # each may lead to another one
+        for _ in others:  # repeat to include transitive dependents
             found |= {other["Spec"]["Name"]: other for other in others if _is_restart_dependent(other, stack, found)}
     return [*found.values()]
 
@@ -75,7 +75,7 @@ def _is_restart_dependent(service: Service, stack: str, restarted: Container[str
 
 
 def wait_task_exit_codes(client: Client, services: Iterable[Service]) -> Iterator[int]:
-    """Of each task that the services have now, in the order of their slots, once it has ended. Raises CliError for one that never began."""
+    """Wait for each current task and yield its exit code, in slot order. Raises CliError if a task never started."""
     for service in services:
         for task in current_tasks(client, service["ID"]):
             while (status := task["Status"])["State"] in LIVE_STATES:
@@ -93,7 +93,7 @@ def kill_tasks(client: Client, tasks: Iterable[dict[str, object]], signal: str |
 
 
 def sort_by_dependencies(services: Iterable[Service]) -> list[Service]:
-    """Those first that others depend on."""
+    """Sort services so that dependencies come first."""
     by_name = {service["Spec"]["Name"]: service for service in services}
     found: dict[str, Service] = {}
     seen: set[str] = set()
@@ -113,7 +113,7 @@ def sort_by_dependencies(services: Iterable[Service]) -> list[Service]:
 
 
 def _wait_until_healthy(client: Client, service: Service, container: str) -> None:
-    """Wait for the container's health check, where it has one."""
+    """Wait for the container's health check to pass, if it has one."""
     while True:
         state = client.get(object_path("containers", container, "json"))["State"]
         health = (state.get("Health") or {}).get("Status", "healthy")

@@ -1,4 +1,4 @@
-"""Names for the shell's completion: what the daemon has of the kinds that an argument takes."""
+"""Fetches object names from the daemon for shell completion."""
 
 from __future__ import annotations
 
@@ -15,12 +15,15 @@ _LIST_PATHS = {"NODE": "/nodes", "SECRET": "/secrets", "CONFIG": "/configs", "SE
 
 
 def complete_names(session: Session, metavar: str, begin: str) -> list[str]:
-    """`metavar`: "CONTAINER|SERVICE", as the argument is called in the help. Empty where nobody answers."""
+    """Return the names that start with `begin`, or [] if the daemon is unreachable.
+
+    `metavar` lists the accepted kinds as the help shows them, such as "CONTAINER|SERVICE".
+    """
     found: set[str] = set()
     for kind in metavar.partition(" ")[0].split("|"):
         try:
             found.update(_list_names(session.client, kind))
-        except CliError:  # no daemon, no cluster, or no right to see them
+        except CliError:  # no daemon, no cluster or no permission
             continue
     return sorted(name for name in found if name.startswith(begin))
 
@@ -39,7 +42,7 @@ def _list_names(client: Client, kind: str) -> Iterator[str]:
         yield from (tag for image in client.get("/images/json") for tag in image.get("RepoTags") or ())
     elif kind in _LIST_PATHS:
         found = client.get(_LIST_PATHS[kind])
-        known = Counter(map(_object_name, found))  # nodes may share one
+        known = Counter(map(_object_name, found))  # nodes may share a hostname
         yield from (name if known[name] == 1 else one["ID"] for one in found if (name := _object_name(one)))
 
 

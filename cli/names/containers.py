@@ -1,4 +1,4 @@
-"""The containers that a name means: its own, or those of a service's or a stack's running tasks."""
+"""Resolves a name to a container, or to the containers of the running tasks of a service or stack."""
 
 from __future__ import annotations
 
@@ -17,12 +17,15 @@ if TYPE_CHECKING:
 
     T = TypeVar("T")
 
-SHORT_ID_LENGTH = 12  # characters, as ids are shown
+SHORT_ID_LENGTH = 12  # characters
 _HEX_DIGITS = frozenset("0123456789abcdef")
 
 
 def resolve_name(client: Client, name: str, container: Callable[[str], T], others: Callable[[ServiceMatch], T]) -> T:
-    """What `container` makes of the container of that name or, where there is none, `others` of the services. Raises ApiError, CliError."""
+    """Return `container(name)` or, if no such container exists, `others` applied to the matching service or stack.
+
+    Raises ApiError or CliError.
+    """
     try:
         _reject_id_prefix_match(client, name)
         return container(name)
@@ -34,12 +37,12 @@ def resolve_name(client: Client, name: str, container: Callable[[str], T], other
 
 
 def apply_to_container(client: Client, name: str, action: Callable[[str], T]) -> T:
-    """What `action` makes of a container: that of the name, or one of the service's tasks. Raises ApiError, CliError."""
+    """Apply `action` to the named container, or to one running task of the named service. Raises ApiError or CliError."""
     return resolve_name(client, name, action, lambda found: action(_pick_task_container(client, found)))
 
 
 def _reject_id_prefix_match(client: Client, name: str) -> None:
-    """A service of the name goes before containers whose id only begins so, as with db or cafe: raises ApiError, as if there were none."""
+    """Raise ApiError (404) if a name such as "db" or "cafe" matches a service, and matches a container only as an ID prefix."""
     if len(name) >= SHORT_ID_LENGTH or not _HEX_DIGITS.issuperset(name):
         return
     from cli.names.meaning import find_service_or_stack
@@ -56,13 +59,13 @@ def _reject_id_prefix_match(client: Client, name: str) -> None:
 
 
 def resolve_container_id(client: Client, name: str) -> str:
-    """For what cannot be tried twice: the name itself, or the id of a container of that service."""
+    """Resolve a name to one container ID in advance, for operations that cannot be attempted twice."""
     found: str = apply_to_container(client, name, lambda n: client.get(object_path("containers", n, "json"))["Id"])
     return found
 
 
 def resolve_container_ids(client: Client, name: str) -> list[str]:
-    """All that the name means."""
+    """Return the IDs of all containers that a name refers to."""
 
     def container_ids(name: str) -> list[str]:
         return [client.get(object_path("containers", name, "json"))["Id"]]
@@ -74,7 +77,7 @@ def resolve_container_ids(client: Client, name: str) -> list[str]:
 
 
 def resolve_services(client: Client, name: str) -> list[Service]:
-    """Those that the name means, whatever containers are called so."""
+    """Return the services that a name refers to, ignoring containers with that name."""
     from cli.names.meaning import resolve_service_or_stack
 
     try:
@@ -84,7 +87,7 @@ def resolve_services(client: Client, name: str) -> list[Service]:
 
 
 def running_tasks(client: Client, service: Service) -> list[dict[str, Any]]:
-    """The service's tasks that run, by their slots."""
+    """Return a service's running tasks, sorted by slot."""
     tasks = client.get("/tasks", filters={"service": [service["ID"]], "desired-state": ["running"]})
     up = [task for task in tasks if task["Status"]["State"] == "running"]
     return sorted(up, key=lambda task: (task.get("Slot") or 0, task["ID"]))

@@ -1,6 +1,7 @@
-"""What a name means that no container has: a service, as `shop_web` or as the compose file here calls it, or a stack.
+"""Resolves a name that matches no container to a service or a stack.
 
-Managers know tasks (`shop_web.1`) as names of containers.
+A service matches by its full name (`shop_web`) or by its name in the local compose file. Task names (`shop_web.1`) need no
+handling here, because managers accept them as container names.
 """
 
 from __future__ import annotations
@@ -14,19 +15,19 @@ from cli.api.urls import object_path
 from common.compose.names import STACK_LABEL
 
 Service = dict[str, Any]
-SIMILARITY_CUTOFF = 0.75  # how much alike names are that may be confused, of 1
-MAX_SUGGESTIONS = 4  # names
+SIMILARITY_CUTOFF = 0.75  # minimum similarity, from 0 to 1, for "Did you mean"
+MAX_SUGGESTIONS = 4
 
 
 class ServiceMatch(NamedTuple):
-    """One service, or all of a `stack`."""
+    """Holds the result of a lookup: one service, or all services of `stack`."""
 
     services: list[Service]
     stack: str = ""
 
     @property
     def single_service(self) -> Service:
-        """For what only one service can do. Raises CliError."""
+        """The only matching service. Raises CliError if the name matched a stack with several."""
         if len(self.services) > 1:
             names = ", ".join(service["Spec"]["Name"] for service in self.services)
             raise CliError(f"{self.stack} is a stack: name one of its services, {names}")
@@ -34,13 +35,15 @@ class ServiceMatch(NamedTuple):
 
 
 def is_no_such_container(error: ApiError) -> bool:
-    """Whether the daemon refused because there is no such container. Of one on another node it says more."""
+    """Return whether an error means that no such container exists. The message for a container on another node is longer."""
     return error.status == 404 and re.search(r"No such container: \S*$", error.reason) is not None
 
 
 def resolve_service_or_stack(client: Client, name: str, refusal: ApiError) -> ServiceMatch:
-    """`refusal`: what the daemon said of a container of that name. Raises it, with names that may have been meant, where there is nothing
-    else either; CliError where there is more than one."""
+    """Resolve a name to a service or stack after the container lookup failed with `refusal`.
+
+    If nothing matches, raises `refusal` with suggestions added. Raises CliError if the name is ambiguous.
+    """
     if not is_no_such_container(refusal):
         raise refusal
     return (
@@ -51,14 +54,14 @@ def resolve_service_or_stack(client: Client, name: str, refusal: ApiError) -> Se
 
 
 def find_service_or_stack(client: Client, name: str, refusal: ApiError) -> ServiceMatch | None:
-    """What is called so. Raises CliError where that is more than one, and the refusal where nobody can tell."""
+    """Find a service or stack by name. Raises CliError if the name is ambiguous, and `refusal` if services cannot be listed."""
     scoped = f"{project}_{name}" if (project := _local_project_name()) else name
     try:
         found = {
             service["Spec"]["Name"]: service for service in client.get("/services", filters={"name": [name, scoped]})
         }
     except ApiError:
-        raise refusal from None  # this node is in no cluster, or the user may not see its services
+        raise refusal from None  # not in a cluster, or no permission to list services
     full = ServiceMatch([found[name]]) if name in found else _match_stack(found.values(), name)
     if scoped == name or scoped not in found:
         return full
@@ -73,12 +76,12 @@ def service_stack_name(service: Service) -> str:
 
 
 def compose_service_name(service: Service) -> str:
-    """As its compose file calls it."""
+    """Return the service's name in its compose file."""
     return str(service["Spec"]["Name"]).removeprefix(f"{service_stack_name(service)}_")
 
 
 def short_container_name(name: str) -> str:
-    """A task's container without the task's id: "web.1"."""
+    """Strip the task ID from the name of a task's container, leaving "web.1"."""
     name = name.removeprefix("/")
     service, _, rest = name.partition(".")
     slot, _, task = rest.partition(".")
@@ -86,7 +89,7 @@ def short_container_name(name: str) -> str:
 
 
 def _match_stack(services: Any, name: str) -> ServiceMatch | None:
-    """The names of a stack's services begin with its own."""
+    """Match a stack among services listed by name prefix. This works because their names start with the stack's."""
     found = [service for service in services if service_stack_name(service) == name]
     return ServiceMatch(sorted(found, key=compose_service_name), name) if found else None
 
@@ -99,7 +102,7 @@ def _match_service_id(client: Client, name: str) -> ServiceMatch | None:
 
 
 def _local_project_name() -> str:
-    """The name of the compose project here, "" where there is none."""
+    """Return the name of the local compose project, or "" if there is none."""
     from cli.compose.find import ProjectOptions, project_name
 
     try:

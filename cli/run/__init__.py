@@ -1,4 +1,5 @@
-"""The flags of `run` and `create`, concept by concept, and the request that they make up.
+"""Declares the options of `run` and `create`, one module per topic, and builds the container create request.
 
-A module has `options`, a decorator, and where single fields do not do, `fill(params, body)`.
+Each topic module provides `options`, a decorator. If some options do not map directly to fields, it also provides `fill(params,
+body)`.
 """

@@ -1,4 +1,4 @@
-"""Health checks and logs."""
+"""Declares the health check and logging options."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def healthcheck_options(base: str) -> Decorator:
-    """The health check's flags, with fields below `base` ("Healthcheck")."""
+    """Declare the health check options, with their fields under `base`, such as "Healthcheck"."""
     return option_group(
         grammar.option("--health-cmd", help="Command that checks the container's health"),
         field_option(f"{base}.Interval", "--health-interval", type=DURATION, help="Time between checks, as 30s"),
@@ -52,7 +52,7 @@ options = option_group(
 
 
 def fill(params: dict[str, Any], body: dict[str, Any], path: str = "Healthcheck") -> None:
-    """Set the check's command at `path`. Raises ValueError where --no-healthcheck meets other health flags."""
+    """Set the health check command under `path`. Raises ValueError if --no-healthcheck is combined with other health options."""
     test = health_test(params["health_cmd"], params["no_healthcheck"])
     others = [name for name in params if name.startswith("health_") and params[name] is not None]
     if params["no_healthcheck"] and others:

@@ -1,4 +1,4 @@
-"""What the container may do and see: capabilities, namespaces, devices, security options."""
+"""Declares the isolation options: capabilities, namespaces, devices and security options."""
 
 from __future__ import annotations
 

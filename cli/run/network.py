@@ -1,4 +1,4 @@
-"""Networks, addresses, names and published ports."""
+"""Declares the network options: networks, addresses, DNS and published ports."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def _fill_ports(params: dict[str, Any], body: dict[str, Any]) -> None:
 
 
 def _first_network_settings(params: dict[str, Any]) -> dict[str, Any]:
-    """EndpointSettings of the flags that mean the first network."""
+    """Build the EndpointSettings from the options that apply to the first network."""
     settings: dict[str, Any] = {}
     for name in ("ip", "ip6"):
         if params[name]:

@@ -1,4 +1,4 @@
-"""What runs in the container, and as whom: command, environment, user, labels, terminal."""
+"""Declares the process options: command, environment, user, labels and terminal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""From the flags of `run` and `create` to POST /containers/create."""
+"""Turns the options of `run` and `create` into a POST /containers/create request."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ create_options: Decorator = option_group(
 
 
 def create_body(ctx: grammar.Context) -> dict[str, Any]:
-    """The request's body. Raises grammar.UsageError where the flags contradict each other."""
+    """Build the request body. Raises UsageError if options conflict."""
     params = ctx.params
     result = build_request_body(ctx)
     result["Image"] = params["image"]
@@ -60,7 +60,7 @@ def _check_no_restart_policy(result: dict[str, Any]) -> None:
 
 
 def create_container(client: Client, ctx: grammar.Context, request: dict[str, Any]) -> str:
-    """Create it; returns its id. Warnings go to stderr, the id to --cidfile."""
+    """Create the container and return its ID. Print warnings to stderr and write the ID to --cidfile."""
     params = ctx.params
     cidfile = params["cidfile"]
     if cidfile and os.path.exists(cidfile):
@@ -79,7 +79,7 @@ def create_container(client: Client, ctx: grammar.Context, request: dict[str, An
 
 
 def _create_with_pull(client: Client, params: dict[str, Any], request: dict[str, Any]) -> Any:
-    """Create it, pulling its image before as --pull says."""
+    """Create the container, pulling its image according to --pull."""
 
     def create() -> Any:
         return client.post("/containers/create", request, name=params["name"], platform=params["platform"])
@@ -97,7 +97,7 @@ def _create_with_pull(client: Client, params: dict[str, Any], request: dict[str,
 
 
 def _pull_to_stderr(client: Client, params: dict[str, Any]) -> None:
-    """Its messages go to stderr: stdout is the container's."""
+    """Pull the image, printing progress to stderr because stdout belongs to the container."""
     from contextlib import redirect_stdout
 
     from cli.fetch import pull_image

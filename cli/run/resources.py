@@ -1,4 +1,4 @@
-"""Limits: memory, CPU, processes, block devices. `shared` are those that `update` changes too."""
+"""Declares the resource limit options: memory, CPU, processes and block devices."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _DEVICE_IOPS = ValueType("path:count", parse_iops)
 
 
 def updatable_options(base: str) -> list[Decorator]:
-    """Limits whose fields lie below `base`."""
+    """Declare the options that `update` also accepts, with their fields under `base`."""
     return [
         field_option(f"{base}BlkioWeight", "--blkio-weight", type=int, help="Block I/O weight, 10 to 1000; 0 for none"),
         field_option(f"{base}CpuPeriod", "--cpu-period", type=int, help="Period of the CPU quota, in microseconds"),

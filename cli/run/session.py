@@ -1,4 +1,4 @@
-"""Starting a container with its streams attached, and waiting for its end: what `run` and `start -a` have in common."""
+"""Attaches to a container and waits for it to exit, for `run`, `start -a` and `attach`."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from cli.api.connection import Connection
     from cli.api.response import Response
 
+# forwarded to the container instead of handled here
 _FORWARDED_SIGNALS = (
     "HUP",
     "INT",
@@ -26,11 +27,11 @@ _FORWARDED_SIGNALS = (
     "USR2",
     "CONT",
     "ALRM",
-)  # signals that the container gets instead of us
+)
 
 
 class ContainerAttachment:
-    """One container by id, with what of it is attached."""
+    """Connects this process's standard streams to one container."""
 
     def __init__(
         self, client: Client, container: str, streams: AttachOptions, *, outputs: tuple[bool, bool] = (True, True)
@@ -53,7 +54,7 @@ class ContainerAttachment:
         )
 
     def run(self, *, removed: bool = False, proxy: bool = True) -> int:
-        """Attach, start, and return the exit code; 0 where the user detached. `removed`: wait until it is gone, too."""
+        """Attach, start the container and return its exit code, or 0 if the user detached. With `removed`, also wait for its removal."""
         with (
             self.connect() as connection,
             self.register_wait("removed" if removed else "next-exit") as ended,
@@ -63,7 +64,7 @@ class ContainerAttachment:
             return self._stream_until_exit(connection, ended)
 
     def attach_to_running(self, *, proxy: bool = True) -> int:
-        """Attach to one that runs; as `run` otherwise."""
+        """Attach to a running container and return its exit code, or 0 if the user detached."""
         with (
             self.register_wait("not-running") as ended,
             self.connect() as connection,
@@ -72,7 +73,7 @@ class ContainerAttachment:
             return self._stream_until_exit(connection, ended)
 
     def register_wait(self, condition: str) -> Response:
-        """The answer that comes when the container ends; its head is here already, so nothing can be missed."""
+        """Start a wait request, whose body arrives on exit. The wait is registered when this returns, so the exit cannot be missed."""
         return self._client.stream("POST", object_path("containers", self._id, "wait"), query={"condition": condition})
 
     def _stream_until_exit(self, connection: Connection, ended: Response) -> int:
@@ -95,7 +96,7 @@ class ContainerAttachment:
 
 
 def start_container_by_id(client: Client, container: str) -> None:
-    """Start it. Raises ApiError with the exit code that shells expect for a command that is not there."""
+    """Start a container. Raises ApiError with the shell's exit code for a missing or non-executable command."""
     try:
         client.post(object_path("containers", container, "start"))
     except ApiError as error:
@@ -103,7 +104,7 @@ def start_container_by_id(client: Client, container: str) -> None:
 
 
 def read_exit_code(ended: Response) -> int:
-    """The code in the answer of a wait, once it comes."""
+    """Block until the response of a wait request arrives, and return its exit code."""
     found = ended.json() or {}
     problem = (found.get("Error") or {}).get("Message")
     if problem:
@@ -120,10 +121,10 @@ def _start_failure_exit_code(reason: str) -> int:
 
 
 class SignalForwarder:
-    """Within the block `send("TERM")` and the like are called instead of dying; a container that is gone is no error. Where the signal
-    does not get there, it is ours.
+    """Forwards signals by calling `send("TERM")` and so on for the duration of the block.
 
-    By the C half of the module `signal`: its other half takes long to load.
+    A container that has stopped or was removed is not an error. If forwarding fails otherwise, the signal is raised in this
+    process. Uses the C module `_signal`, because `signal` is slow to import.
     """
 
     def __init__(self, send: Callable[[str], object], wanted: bool = True) -> None:

@@ -1,4 +1,4 @@
-"""Volumes, mounts and the root file system."""
+"""Declares the storage options: volumes, mounts and the root file system."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Services: flags → ServiceSpec for `create` and `update`, references to other objects, progress of convergence."""
+"""Supports the service commands: builds a ServiceSpec from options, resolves its references and waits for convergence."""

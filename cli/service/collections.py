@@ -1,6 +1,7 @@
-"""Flags that hold many values: --X of `create`, --X-add and --X-rm of `update`, from one table.
+"""Declares the multi-valued options from one table: --X for `create`, and --X-add and --X-rm for `update`.
 
-A value is parsed to items of the spec; an item replaces one of the same key; --X-rm removes what matches its text.
+Each value is parsed into spec items. An item replaces an existing one with the same key, and --X-rm removes the items that match
+its value.
 """
 
 from __future__ import annotations
@@ -26,7 +27,10 @@ Item = Any
 
 
 class ListOption(NamedTuple):
-    """`parse` gives the items of one text; `key` tells two items apart; `matches(item, text)` is what --X-rm asks."""
+    """Describes an option that edits a list in the spec.
+
+    `parse` turns one value into items, `key` identifies an item, and `matches(item, text)` selects the items that --X-rm removes.
+    """
 
     flag: str
     path: str
@@ -41,7 +45,7 @@ class ListOption(NamedTuple):
         return self.flag.replace("-", "_")
 
     def change(self, spec: dict[str, Any], added: Sequence[Sequence[Item]], removed: Sequence[str] = ()) -> None:
-        """Remove, then add, in place."""
+        """Apply removals and then additions to `spec`, in place."""
         kept = [i for i in get_path(spec, self.path) or [] if not any(self.matches(i, text) for text in removed)]
         new = {self.key(item): item for items in added for item in items}
         items = [i for i in kept if self.key(i) not in new] + list(new.values())
@@ -50,7 +54,7 @@ class ListOption(NamedTuple):
 
 
 def get_path(spec: dict[str, Any], path: str) -> Any:
-    """What lies at a dotted path, None where anything on the way is absent."""
+    """Return the value at a dotted path, or None if any component is missing."""
     found: Any = spec
     for name in path.split("."):
         found = (found or {}).get(name)
@@ -68,7 +72,7 @@ def _variable_name(item: str) -> str:
 
 
 def _port_matches(port: dict[str, Any], text: str) -> bool:
-    """ "80", "80/udp", "8080:80" or the long form: the target port decides, the rest only where it is given."""
+    """Match a port against "80", "80/udp", "8080:80" or the long form, by target port and protocol (default tcp)."""
     if text.partition("/")[0].isdigit():
         target, _, protocol = text.partition("/")
         return bool(port["TargetPort"] == int(target) and port.get("Protocol", "tcp") == (protocol or "tcp"))
@@ -89,7 +93,7 @@ def _resource_kind(item: dict[str, Any]) -> str:
 
 
 def _file_reference_option(flag: str, kind: str) -> ListOption:
-    """Secrets and configs: the id is filled in later, by service/references.py."""
+    """Describe the --secret or --config option. cli/service/references.py fills in the IDs later."""
 
     def parse(text: str) -> list[Item]:
         found = parsers.parse_file_reference(text)
@@ -193,7 +197,7 @@ LIST_OPTIONS = (
 
 
 class MapOption(NamedTuple):
-    """The same for maps: labels and kernel settings."""
+    """Describes an option that edits a map in the spec, such as labels or sysctls."""
 
     flag: str
     path: str

@@ -1,4 +1,4 @@
-"""How the canary of an update does beside the tasks that have the version before."""
+"""Compares the canary tasks of an update with the tasks of the previous version."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _TABLE_HEADER = ("VERSION", "TASKS", "FAILED", "RESTARTED", "CPU %", "MEMORY")
 
 
 def format_canary_comparison(client: Client, service: dict[str, Any]) -> Iterator[str]:
-    """Lines for people; none where no update waits for its canary."""
+    """Yield the lines of the comparison table, or nothing if the service has no canary."""
     if not (trial := service.get("Trial")):
         return
     tasks = client.get("/tasks", filters={"service": [service["ID"]]})
@@ -33,7 +33,7 @@ def format_canary_comparison(client: Client, service: dict[str, Any]) -> Iterato
 def comparison_rows(
     tasks: Sequence[Task], present: Collection[str], used: Mapping[str, Sequence[float]], since: str
 ) -> list[tuple[str, ...]]:
-    """`present`: ids of tasks of the present version. What failed and was restarted counts from `since` on."""
+    """Build the table rows. `present` holds the IDs of up-to-date tasks. Failures and restarts are counted from `since`."""
     new = [
         task
         for task in tasks
@@ -48,7 +48,7 @@ def comparison_rows(
 
 
 def _version_stats(tasks: Sequence[Task], used: Mapping[str, Sequence[float]], since: float) -> tuple[str, ...]:
-    """CPU and memory are those of one task, on average."""
+    """Return the cells for one version. CPU and memory are averages per task."""
     running = [task["ID"] for task in tasks if _is_running(task)]
     known = [used[id] for id in running if id in used]
     cpu, memory = (sum(figures[place] for figures in known) / len(known) if known else 0.0 for place in (0, 1))
@@ -59,7 +59,7 @@ def _version_stats(tasks: Sequence[Task], used: Mapping[str, Sequence[float]], s
 
 
 def _count_restarts(tasks: Sequence[Task], since: float) -> int:
-    """Tasks that took the place of one of the same version."""
+    """Count the tasks that replaced a task of the same version."""
     count, slots = 0, set()
     for task in sorted(tasks, key=lambda task: timestamp_seconds(task["CreatedAt"])):
         slot = task.get("Slot") or task.get("NodeID")

@@ -1,4 +1,4 @@
-"""How services are doing, as the managers judge it."""
+"""Fetches the health of services as the managers assess it."""
 
 from __future__ import annotations
 
@@ -10,13 +10,18 @@ from cli.api.errors import CliError
 from cli.service.progress import current_tasks
 
 Service = dict[str, Any]
-DEFAULT_MONITOR_PERIOD = 5.0  # seconds that all tasks must stay up, where nobody says another time
+DEFAULT_MONITOR_PERIOD = 5.0  # seconds that all tasks must stay up
 
 
 class ServiceHealth(NamedTuple):
-    """`state`: well, changing, troubled, failing or failed; `why`: the reason. Of the `wanted` tasks `ready` ones are as they should be,
-    and of these `done` ones have ended well for good. `running` ones run, well or not. `started`: all its containers have been.
-    A manager one release older does not say these two."""
+    """Describes a service's health.
+
+    `state` is "well" (healthy), "changing", "troubled" (degraded), "failing" or "failed", and `why` is the reason. Of the
+    `wanted` tasks, `ready` are in their desired state, and `done` of these have completed successfully.
+
+    `running` counts running tasks, healthy or not. `started` is true once all containers have started. Managers of the previous
+    release report neither.
+    """
 
     state: str
     why: str
@@ -32,17 +37,17 @@ class ServiceHealth(NamedTuple):
 
     @property
     def is_complete(self) -> bool:
-        """Nothing of it is left to run."""
+        """Whether all tasks have completed successfully."""
         return self.is_healthy and self.done == self.wanted
 
     @property
     def has_ended(self) -> bool:
-        """Nothing of it runs or will run by itself, whether it went well or not."""
+        """Whether no task is running or will start automatically, after either success or failure."""
         return self.is_complete or (self.state == "failed" and not self.running)
 
     @property
     def failure(self) -> str:
-        """Why nobody needs to wait any longer, "" as long as it may come to be as wanted."""
+        """The reason for the failure, or "" while the service may still converge."""
         return self.why if self.state in ("failing", "failed") else ""
 
     @property
@@ -61,7 +66,7 @@ def _service_health(client: Client, service: Service) -> ServiceHealth:
         return ServiceHealth(
             **{name: told[name.capitalize()] for name in ServiceHealth._fields if name.capitalize() in told}
         )
-    # A manager one release older does not judge.
+    # Managers of the previous release do not report health, so derive it from the tasks.
     mode, status, update = service["Spec"]["Mode"], service["ServiceStatus"], service.get("UpdateStatus") or {}
     tasks = current_tasks(client, service["ID"])
     done = sum(task["Status"]["State"] == "complete" for task in tasks)
@@ -75,8 +80,10 @@ def _service_health(client: Client, service: Service) -> ServiceHealth:
 
 
 def monitor_period(service: Service, now: ServiceHealth) -> float:
-    """Seconds that all tasks must stay up before the service runs well: SHOAL_SERVICE_MONITOR, or else its own. 0 where an update has
-    seen to that, also one that waits for approval, or all tasks are done."""
+    """Return the seconds that all tasks must stay up: SHOAL_SERVICE_MONITOR, or else the service's monitor period.
+
+    Return 0 if all tasks have completed, or if an update has already monitored them, including one that awaits approval.
+    """
     update = (service.get("UpdateStatus") or {}).get("State")
     if now.is_complete or update in ("completed", "rollback_completed") or (now.is_healthy and update == "paused"):
         return 0

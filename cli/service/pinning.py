@@ -1,4 +1,4 @@
-"""A service's image is pinned to the digest that its tag means now, so that all tasks run the same, also when the tag moves."""
+"""Pins a service's image to its tag's current digest, so that all tasks run the same image even if the tag moves."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from common.reference import parse_reference
 
 
 def pin_image(client: Client, spec: dict[str, Any]) -> None:
-    """Name the image as it is stored, with its tag, and the digest and the platforms that this means now; warn where nobody tells them."""
+    """Normalize the spec's image name and add its current digest and platforms. Warn if the registry does not provide them."""
     given = get_path(spec, f"{CONTAINER_SPEC}.Image") or ""
     try:
         reference = parse_reference(given).with_default_tag()
     except InvalidArgument:
-        return  # the manager says what is wrong with it
+        return  # the manager reports the invalid name
     image = reference.familiar
     set_path(spec, f"{CONTAINER_SPEC}.Image", image)
     if reference.digest or given.startswith("sha256:"):
@@ -37,7 +37,7 @@ def pin_image(client: Client, spec: dict[str, Any]) -> None:
 
 
 def resolve_image_digest(client: Client, image: str) -> dict[str, Any]:
-    """A PinnedImage, as the daemon finds it for stacks, too; nothing where the image's registry does not tell."""
+    """Return an image's PinnedImage fields, as the daemon resolves them for stacks, or {} if the registry lookup fails."""
     try:
         path = f"/distribution/{quote(image, b'/:')}/json"
         with client.stream("GET", path, headers=image_auth_headers(image)) as response:
@@ -55,5 +55,5 @@ def warn_unpinned_image(image: str) -> None:
 
 
 def service_auth_headers(spec: dict[str, Any]) -> dict[str, str]:
-    """The headers by which the managers get the account for the registry of a service's image."""
+    """Return the headers that pass the registry credentials for a service's image to the managers."""
     return image_auth_headers(get_path(spec, f"{CONTAINER_SPEC}.Image") or "")

@@ -1,4 +1,4 @@
-"""A service's tasks as bars: how far each slot is."""
+"""Renders a progress bar for each task slot of a service."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from cli.show.units import ellipsize
 from cli.visible import escape_controls
 
 Task = dict[str, Any]
-MAX_PROGRESS_BARS = 20  # services of more tasks show only the sum
+MAX_PROGRESS_BARS = 20  # larger services show only the total
 _BAR_WIDTH = 50
 _STATES = "new pending assigned accepted preparing ready starting running"
-LIVE_STATES = {state: number for number, state in enumerate(_STATES.split(), 1)}  # tasks in them have not ended
+LIVE_STATES = {state: number for number, state in enumerate(_STATES.split(), 1)}  # non-terminal states, by rank
 
 
 def current_tasks(client: Client, service_id: str) -> list[Task]:
-    """Of each slot or node the task that is to run, else the newest; none of an older spec."""
+    """Return one up-to-date task per slot or node: the one that should be running, or else the newest."""
     tasks = client.get("/tasks", filters={"service": [service_id], "_up-to-date": ["true"]})
     tasks.sort(key=lambda task: (task["DesiredState"] in LIVE_STATES, task["CreatedAt"]))
     slots: dict[Any, Task] = {task.get("Slot", task.get("NodeID")): task for task in tasks}

@@ -1,4 +1,4 @@
-"""Names of secrets, configs and networks in a spec become the ids that the API wants."""
+"""Resolves the names of secrets, configs and networks in a spec to the IDs that the API requires."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from cli.service.scalars import CONTAINER_SPEC
 
 
 def resolve_references(client: Client, spec: dict[str, Any]) -> None:
-    """Fill in missing ids, in place. Raises CliError naming what does not exist."""
+    """Fill in missing IDs, in place. Raises CliError if an object does not exist."""
     for kind in ("Secret", "Config"):
         missing = [r for r in get_path(spec, f"{CONTAINER_SPEC}.{kind}s") or [] if not r.get(f"{kind}ID")]
         if missing:
@@ -33,5 +33,5 @@ def _fill_ids(client: Client, kind: str, references: list[dict[str, Any]]) -> No
 
 
 def resolve_network_id(client: Client, name: str) -> str:
-    """Of a network of the cluster: its host and bridge stand for those that every node has of its own."""
+    """Return the ID of a swarm-scoped network. The cluster's "host" and "bridge" stand for each node's local ones."""
     return str(client.get(object_path("networks", name), scope="swarm")["Id"])

@@ -1,4 +1,4 @@
-"""A job's runs, as GET /services/{id} tells them in JobStatus."""
+"""Reads and follows the runs of a job, which GET /services/{id} reports in JobStatus."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ _STATES_WITHOUT_LOGS = (
     "preparing",
     "ready",
     "rejected",
-)  # states of tasks without a log
+)
 
 
 def job_runs(service: dict[str, Any]) -> list[JobRun]:
-    """Oldest first."""
+    """Return a job's runs, oldest first."""
     return (service.get("JobStatus") or {}).get("Runs") or []
 
 
 def follow_job_run(client: Client, service_id: str, number: int) -> int:
-    """Show what a run's tasks write, until it is over; returns its exit code. Raises CliError where it has none."""
+    """Print the logs of a run until it finishes, and return its exit code. Raises CliError if it has none."""
     shown: set[str] = set()
     while True:
         service = client.get(object_path("services", service_id))

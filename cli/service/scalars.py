@@ -1,4 +1,4 @@
-"""Flags of `service create` and `service update` that set one field each."""
+"""Declares the options of `service create` and `service update` that set a single field."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _FAILURE_ACTIONS = {"update": ("pause", "continue", "rollback"), "rollback": ("p
 
 
 def _rollout_options(name: str) -> Decorator:
-    """The flags of UpdateConfig or RollbackConfig."""
+    """Declare the options of UpdateConfig or RollbackConfig."""
     base = f"{name.capitalize()}Config"
     return option_group(
         field_option(
@@ -61,7 +61,7 @@ def _rollout_options(name: str) -> Decorator:
 
 
 def split_shell_command(ctx: grammar.Context, param: grammar.Parameter, value: str | None) -> list[str] | None:
-    """A command in one text, cut as a shell does."""
+    """Split a command string into arguments, using shell syntax."""
     try:
         return None if value is None else shlex.split(value)
     except ValueError as error:

@@ -1,4 +1,4 @@
-"""The ServiceSpec: a new one from the flags of `create`, a changed one from those of `update`. Pure; names stay names."""
+"""Builds a ServiceSpec from the options of `create` or `update`. Makes no API calls, so names are not resolved to IDs."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ MODES = ("replicated", "global", "replicated-job", "global-job")
 
 
 def build_service_spec(ctx: grammar.Context) -> Spec:
-    """Raises grammar.UsageError where flags contradict each other."""
+    """Build the spec for `service create`. Raises UsageError if options conflict."""
     params = ctx.params
     spec = build_request_body(ctx)
     set_path(spec, f"{CONTAINER_SPEC}.Image", params["image"])
@@ -36,7 +36,7 @@ def build_service_spec(ctx: grammar.Context) -> Spec:
 
 
 def _option_values(entry: ListOption | MapOption, params: dict[str, Any], given: Any) -> Any:
-    """The items given; environment variables also from files, and from our own environment where they have no value."""
+    """Return an option's items. For --env, add those from env files and take missing values from this process's environment."""
     if entry.flag != "env":
         return given
     texts = [item for items in given for item in items]
@@ -62,7 +62,7 @@ def _build_mode(params: dict[str, Any]) -> Spec:
 
 
 def apply_update_options(old: Spec, ctx: grammar.Context) -> Spec:
-    """The spec of `service update`: the old one with what the flags say. Raises grammar.UsageError."""
+    """Return a copy of `old` with the options of `service update` applied. Raises UsageError."""
     params = ctx.params
     spec = copy.deepcopy(old)
     _deep_merge(spec, build_request_body(ctx))
@@ -101,7 +101,7 @@ def _update_healthcheck(params: dict[str, Any], spec: Spec) -> None:
 
 
 def _update_capabilities(spec: Spec, name: str, given: tuple[str, ...]) -> None:
-    """What is added is no longer dropped, and the other way round."""
+    """Apply --cap-add or --cap-drop. A capability in the opposite list is removed from that list instead."""
     here, there = f"{CONTAINER_SPEC}.CapabilityAdd", f"{CONTAINER_SPEC}.CapabilityDrop"
     if name == "cap_drop":
         here, there = there, here
@@ -115,7 +115,7 @@ def _update_capabilities(spec: Spec, name: str, given: tuple[str, ...]) -> None:
 
 
 def set_replicas(spec: Spec, replicas: int | None, at_once: int | None = None) -> None:
-    """Set the number of tasks. Raises ValueError for a service whose number follows the nodes."""
+    """Set the number of replicas and, for a job, its concurrency. Raises ValueError for a global service."""
     if replicas is None and at_once is None:
         return
     mode = spec.get("Mode") or {}

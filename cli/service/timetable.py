@@ -1,4 +1,4 @@
-"""When a job runs by its schedule."""
+"""Formats the next run time of a scheduled job."""
 
 from __future__ import annotations
 
@@ -10,6 +10,6 @@ from common.notation.times import timestamp_seconds
 
 
 def format_next_run(service: dict[str, Any]) -> str:
-    """ "in 3 hours"; "" where no schedule says when."""
+    """Return text such as "in 3 hours", or "" if no run is scheduled."""
     at = timestamp_seconds((service.get("JobStatus") or {}).get("NextRun"))
     return f"in {humanize_duration(max(at - time.time(), 0)).lower()}" if at and not service.get("Stopped") else ""

@@ -1,4 +1,4 @@
-"""Following a service until it has converged, as Docker's client does, on a terminal or line by line."""
+"""Waits for a service to converge and shows its progress, as Docker's client does."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ from cli.show.lines import StatusArea
 from common.givenup import summarize_update_failure
 
 POLL_INTERVAL = 0.2  # seconds
-UPDATING_STATES = ("updating", "rollback_started")  # what becomes of failures is the update's to say
+UPDATING_STATES = ("updating", "rollback_started")  # in these states, the update handles task failures
 
 
 class ConvergenceWatcher:
-    """One service, from now until it converged. `run` returns, or raises CliError with why it will not.
+    """Polls one service until it converges. `run` raises CliError with the reason if it cannot.
 
-    `rollback`: going back is what the user asked for, so that it happens is no failure.
+    `rollback` means that the user requested a rollback, so a completed rollback is not a failure.
     """
 
     def __init__(self, client: Client, service_id: str, *, quiet: bool = False, rollback: bool = False) -> None:
         self._client = client
         self._id = service_id
         self._area = StatusArea(sys.stdout, quiet=quiet)
-        self._healthy_since = math.inf  # when all tasks came up
+        self._healthy_since = math.inf  # when all tasks became healthy
         self._rollback = rollback
 
     def run(self) -> None:
@@ -40,7 +40,7 @@ class ConvergenceWatcher:
             print(f"Operation continuing in background.\nUse `shoal service ps {self._id}` to check progress.")
 
     def _poll(self) -> bool:
-        """Look once; True when there is nothing more to wait for."""
+        """Poll once and return True if the wait is over."""
         found = fetch_service_health(self._client, id=[self._id])
         if not found:
             raise CliError(f"service {self._id} was removed")
@@ -74,6 +74,6 @@ class ConvergenceWatcher:
 def wait_for_service(
     client: Client, service_id: str, *, detach: bool, quiet: bool = False, rollback: bool = False
 ) -> None:
-    """Wait for a service, unless `detach`."""
+    """Wait for a service to converge, unless `detach`."""
     if not detach:
         ConvergenceWatcher(client, service_id, quiet=quiet, rollback=rollback).run()

@@ -1,1 +1,1 @@
-"""What users see: tables, formats, sizes and ages in words, progress, colours."""
+"""Formats terminal output: tables, templates, durations, logs, progress and colors."""

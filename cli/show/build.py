@@ -1,4 +1,4 @@
-"""A build's progress: lines of text, or on a terminal the steps at work, drawn anew in place below those that are done."""
+"""Displays build progress as plain lines or, on a terminal, as a live view of the running steps below the finished ones."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from cli.show.lines import StatusArea, display_width, strip_colors, truncate_to_
 from cli.show.progress import format_progress_bar
 from cli.show.style import colorize, is_ansi_terminal, should_use_color
 
-_LIVE_TAIL_LINES = 6  # lines of output below a step at work
-_FAILURE_TAIL_LINES = 40  # lines of output shown of a step that failed
-_REDRAW_INTERVAL = 0.1  # seconds between two drawings
+_LIVE_TAIL_LINES = 6  # output lines shown under a running step
+_FAILURE_TAIL_LINES = 40  # output lines shown for a failed step
+_REDRAW_INTERVAL = 0.1  # seconds
 Event = dict[str, Any]
 
 
 class StepProgress:
-    """One step as far as it is known."""
+    """Holds the progress and recent output of one build step."""
 
     def __init__(self, step: dict[str, Any], number: int) -> None:
         self.name = step_title(step)
@@ -36,19 +36,19 @@ class StepProgress:
         return time.monotonic() - self.started_at
 
     def append_output(self, data: bytes) -> list[str]:
-        """The lines that this piece completes; a carriage return begins a line anew."""
+        """Append output and return the lines that it completes. A carriage return overwrites the line."""
         *whole, self._partial_line = (self._partial_line + data).split(b"\n")
         fresh = [line.decode(errors="replace").rstrip("\r").rpartition("\r")[2] for line in whole]
         self.lines = (self.lines + fresh)[-_FAILURE_TAIL_LINES:]
         return fresh
 
     def flush_output(self) -> list[str]:
-        """What came behind the last end of a line."""
+        """Return any output after the last newline as a final line."""
         return self.append_output(b"\n") if self._partial_line else []
 
 
 def step_title(step: dict[str, Any]) -> str:
-    """ "[build 2/5] RUN make", or the work's own name."""
+    """Return a title such as "[build 2/5] RUN make", or just the text for a step outside a stage."""
     if not step.get("stage_total"):
         return str(step["text"])
     stage = f"{step['stage']} " if step.get("stage") else ""
@@ -56,11 +56,11 @@ def step_title(step: dict[str, Any]) -> str:
 
 
 class BuildDisplay:
-    """Follows a build's events; what is to be seen of each is a subclass's."""
+    """Tracks build events. Subclasses override the `on_*` hooks to display them."""
 
     def __init__(self, out: TextIO) -> None:
         self.out = out
-        self.running_steps: dict[str, StepProgress] = {}  # those begun and not yet ended
+        self.running_steps: dict[str, StepProgress] = {}  # by step ID
         self.step_count = 0
         self.failed_step: StepProgress | None = None
 
@@ -84,7 +84,7 @@ class BuildDisplay:
                 self.on_step_end(work, event.get("message") or "")
 
     def _handle_global_event(self, event: Event) -> None:
-        """What is of no step; also all that an engine says which knows no events."""
+        """Handle an event that belongs to no step, including all output of a daemon that does not send step events."""
         if event.get("type") == "Warned":
             self.on_warning(event["message"], event.get("line") or 0)
         elif event.get("stream"):
@@ -119,7 +119,7 @@ class BuildDisplay:
 
 
 class PlainBuildDisplay(BuildDisplay):
-    """Each change is one line, with the step's number before it."""
+    """Prints one line per event, prefixed with the step number."""
 
     def on_step_start(self, work: StepProgress) -> None:
         self.print_line(f"#{work.number} {work.name}")
@@ -135,7 +135,7 @@ class PlainBuildDisplay(BuildDisplay):
 
 
 class QuietBuildDisplay(BuildDisplay):
-    """Nothing, but warnings and what a step that failed had said."""
+    """Prints only warnings and the output of a failed step."""
 
     def on_message(self, text: str) -> None: ...
 
@@ -145,7 +145,7 @@ class QuietBuildDisplay(BuildDisplay):
 
 
 class LiveBuildDisplay(BuildDisplay):
-    """For a terminal: steps that have ended scroll away above those at work, which show their last lines."""
+    """Shows the running steps and their latest output on a terminal. Finished steps scroll away above them."""
 
     def __init__(self, out: TextIO) -> None:
         super().__init__(out)
@@ -172,7 +172,7 @@ class LiveBuildDisplay(BuildDisplay):
 
     @contextmanager
     def activate(self) -> Iterator[None]:
-        """Draw while the block lasts, also when nothing comes: the clock goes on."""
+        """Redraw periodically for the duration of the block, so that the timers advance even without events."""
         thread = threading.Thread(target=self._redraw_loop, daemon=True)
         thread.start()
         try:
@@ -213,7 +213,7 @@ def _print_step_failure(board: BuildDisplay, work: StepProgress) -> None:
 
 
 def create_build_display(progress: str, *, quiet: bool = False) -> BuildDisplay:
-    """By --progress: auto, plain, tty or quiet. All of them write to standard error."""
+    """Create the display for --progress: auto, plain, tty or quiet. All of them write to stderr."""
     if quiet or progress == "quiet":
         return QuietBuildDisplay(sys.stderr)
     if progress == "tty" or (progress == "auto" and is_ansi_terminal(sys.stderr)):

@@ -1,4 +1,4 @@
-"""Printing single objects: JSON as `inspect` shows it, or what a template picks."""
+"""Prints individual objects as `inspect` does, and runs an action for each of several names."""
 
 from __future__ import annotations
 
@@ -19,8 +19,7 @@ def print_objects(
     form: str = "",
     summary: Callable[[Any], Iterable[str]] | None = None,
 ) -> None:
-    """Fetch and print each, as lines of a `summary` where one is wanted; those that fail are named on stderr at the end and make the
-    exit code 1."""
+    """Fetch and print each object, using `summary` if given. Failures are reported on stderr at the end, with exit code 1."""
     if summary is not None:
         for_each_name(names, lambda name: print_escaped(summary(fetch(name))), None)
         return
@@ -35,7 +34,7 @@ def print_objects(
 
 
 def print_object(value: Any, form: str) -> None:
-    """Print one object by a template, or as JSON on one line for "json"."""
+    """Print an object using a template, or as single-line JSON if `form` is "json"."""
     print(render_object(value, form))
 
 
@@ -59,7 +58,7 @@ def _print_all(found: list[Any], form: str) -> None:
 
 
 def for_each_name(names: Iterable[str], action: Callable[[str], Any], say: Callable[[str], str] | None = str) -> None:
-    """Do `action` for each name and print what `say` makes of it; failures do not stop the others, and make the exit code 1."""
+    """Run `action` for each name and print `say(name)` on success. Failures are reported at the end, with exit code 1."""
     errors = []
     for name in names:
         try:
@@ -75,7 +74,7 @@ def for_each_name(names: Iterable[str], action: Callable[[str], Any], say: Calla
 
 
 def remove_each(names: Iterable[str], remove: Callable[[str], Any], force: bool) -> None:
-    """Remove each and print its name; with `force` one that does not exist is only mentioned."""
+    """Remove each object and print its name. With `force`, a missing object causes only a message on stderr."""
 
     def remove_one(name: str) -> None:
         try:

@@ -1,10 +1,10 @@
-"""Details that the daemon sends with lines of a log: whose they are."""
+"""Parses the details that the daemon attaches to log lines to identify their source."""
 
 from __future__ import annotations
 
 
 def parse_log_details(text: str) -> dict[str, str]:
-    """ "a=1,b=x%2Cy" → {"a": "1", "b": "x,y"}: written as a query, so that values may hold commas."""
+    """Parse "a=1,b=x%2Cy" into {"a": "1", "b": "x,y"}. Values are percent-encoded so that they may contain commas."""
     pairs = (pair.partition("=") for pair in text.split(","))
     return {_percent_decode(key): _percent_decode(value) for key, _, value in pairs}
 

@@ -1,4 +1,4 @@
-"""Streams to and from files: archives written aside and renamed, archives read in pieces."""
+"""Reads input from files or stdin, and saves response streams to files atomically."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ CHUNK_SIZE = 256 * 1024
 
 
 def save_stream(fetch: Callable[[], Response], output: str) -> None:
-    """Write an answer's body to the file `output`, or to standard output; a file appears only once it is complete."""
+    """Write a response body to the file `output`, or to stdout. A regular file appears only when it is complete."""
     if not output:
         if sys.stdout.isatty():
             raise CliError("cowardly refusing to save to a terminal. Use the -o flag or redirect")
@@ -46,12 +46,12 @@ def _save_atomically(fetch: Callable[[], Response], output: str) -> None:
 
 
 def read_chunks(file: BinaryIO) -> Iterator[bytes]:
-    """The rest of a file, piece by piece."""
+    """Read the rest of a file in chunks."""
     return iter(lambda: file.read(CHUNK_SIZE), b"")
 
 
 def open_input(path: str, what: str) -> BinaryIO:
-    """The file `path`, or standard input for "" and "-" where that is no terminal."""
+    """Open `path`, or stdin for "" and "-". Raises CliError if that fails or stdin is a terminal."""
     if path in ("", "-"):
         if sys.stdin.isatty():
             raise CliError(f"requested {what} from a terminal: name a file, or redirect one")
@@ -63,7 +63,7 @@ def open_input(path: str, what: str) -> BinaryIO:
 
 
 def read_input_text(path: str, what: str) -> str:
-    """What the file says, without the end of its last line. Raises CliError."""
+    """Return a file's text without trailing newlines. Raises CliError."""
     with open_input(path, what) as file:
         data = file.read()
     try:
@@ -73,7 +73,7 @@ def read_input_text(path: str, what: str) -> str:
 
 
 def read_stdin_text() -> str:
-    """The text at standard input. Raises CliError."""
+    """Return all text from stdin. Raises CliError."""
     try:
         return decode_text(sys.stdin.buffer.read())
     except ValueError as error:

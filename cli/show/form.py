@@ -1,4 +1,4 @@
-"""`--format` as users write it, and the objects of a list as its templates see them."""
+"""Renders `--format` templates."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ def _reporting_template_errors() -> Iterator[None]:
 
 @_reporting_template_errors()
 def compile_template(form: str) -> Callable[[Any], str]:
-    """What makes a value's text by a template. Both raise CliError."""
+    """Compile a template into a function that renders a value. Compiling and rendering both raise CliError."""
     return _reporting_template_errors()(Template(expand_escapes(form)).render)
 
 
 class TemplateRow(Mapping[str, Any]):
-    """An object as its columns, each computed when it is asked for; `.Label "key"` gives one label."""
+    """Exposes an object's columns to a template, computing each on access. `.Label "key"` returns one label."""
 
     def __init__(self, columns: Columns, item: Any) -> None:
         self._columns = columns

@@ -1,4 +1,4 @@
-"""What services and nodes used in the last days: average and peak of their points."""
+"""Prints the average and peak of the recorded resource usage of services and nodes."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from typing import Any
 from cli.show.listing import Columns, print_list
 from common.sizes import format_binary_size, format_size
 
-UsageSeries = dict[str, Any]  # as GET /shoal/v1/cluster/usage/history has it
+UsageSeries = dict[str, Any]  # an entry of GET /shoal/v1/cluster/usage/history
 _POINT_FIELDS = ("At", "Seconds", "CPU", "Memory")
 _DEFAULT_COLUMNS = ["Name", "CPUAvg", "CPUPeak", "MemAvg", "MemPeak"]
 
 
 def print_usage_history(items: list[UsageSeries], form: str, *, nodes: bool) -> None:
-    """`form` as `--format` has it; json gives all points."""
+    """Print the usage history in the `--format` given by `form`. JSON output includes all data points."""
     third = "Disk" if nodes else "Net"
     if form == "json":
         for item in items:
@@ -46,7 +46,7 @@ def _aggregate_column(place: int, text: Any, of: Any) -> Any:
 
 
 def weighted_average(points: list[list[float]], place: int) -> float:
-    """By the points' lengths."""
+    """Return the average of the value at index `place`, weighted by each point's duration."""
     return sum(point[1] * point[place] for point in points) / sum(point[1] for point in points)
 
 

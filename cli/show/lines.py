@@ -1,4 +1,4 @@
-"""Lines about what goes on: a terminal has them drawn anew in place, all else has each once when it is new."""
+"""Shows status lines. On a terminal they are redrawn in place; otherwise each line is printed once, when it first appears."""
 
 from __future__ import annotations
 
@@ -15,19 +15,22 @@ from cli.visible import escape_controls
 _COLOR_PATTERN = re.compile(r"(\033\[[\d;]*m)")
 _COLOR_OR_CHAR_PATTERN = re.compile(rf"{_COLOR_PATTERN.pattern[1:-1]}|.", re.DOTALL)
 _COLOR_RESET = "\033[0m"
-_WRAP_OFF, _WRAP_ON = "\033[?7l", "\033[?7h"  # terminals differ in how wide some characters are
+_WRAP_OFF, _WRAP_ON = "\033[?7l", "\033[?7h"  # terminals disagree on the width of some characters
 
 
 class StatusArea:
-    """The last lines of `out`. `live`: drawn anew, while nobody else writes there (default: on a terminal). They stay where it ends."""
+    """Manages a block of status lines at the bottom of `out`. The lines remain when it is finished.
+
+    If `live` (the default on a terminal), the lines are redrawn in place, and nothing else may write to `out`.
+    """
 
     def __init__(self, out: TextIO, *, live: bool | None = None, quiet: bool = False) -> None:
-        """`quiet`: only what is said."""
+        """Create the area. With `quiet`, only `print_above` produces output."""
         self.live = (is_ansi_terminal(out) if live is None else live) and not quiet
         self._hide_status = quiet
         self._out = out
         self._lines: list[str] = []
-        self._drawn: list[str] = []  # as they stand above the cursor
+        self._drawn: list[str] = []  # currently on screen, above the cursor
 
     def __enter__(self) -> StatusArea:
         return self
@@ -36,7 +39,7 @@ class StatusArea:
         self.finish()
 
     def update(self, lines: Iterable[str]) -> None:
-        """These in place of the last."""
+        """Replace the status lines."""
         before, self._lines = self._lines, [*lines]
         if self.live:
             self._draw()
@@ -44,21 +47,21 @@ class StatusArea:
             self._write("".join(f"{line}\n" for line in self._lines if line not in before))
 
     def print_above(self, text: str) -> None:
-        """What stays, above them."""
+        """Print permanent text above the status lines."""
         if self.live:
             self._draw(above=f"{text}\n")
         else:
             self._write(f"{text}\n")
 
     def finish(self) -> None:
-        """They stay, with all that was cut; what comes next is written below."""
+        """Leave the status lines on screen, untruncated. Later output appears below them."""
         if self._drawn:
             self._write(self._erase_sequence() + "".join(f"{_sanitize_line(line)}\n" for line in self._lines))
             self._lines, self._drawn = [], []
 
     @property
     def size(self) -> tuple[int, int]:
-        """Columns and rows; a terminal that does not say has 80 and 24."""
+        """The terminal's (columns, rows), or (80, 24) if unknown."""
         try:
             size = os.get_terminal_size(self._out.fileno())
         except OSError:
@@ -74,18 +77,18 @@ class StatusArea:
             self._drawn = lines
 
     def _erase_sequence(self) -> str:
-        """To the first of them; a terminal that became narrower has wrapped those that were longer."""
+        """Return the escape sequence that erases the drawn lines, allowing for lines that wrapped when the terminal shrank."""
         rows = sum(max(-(-display_width(line) // self.size[0]), 1) for line in self._drawn)
         return f"\033[{rows}A\r\033[J" if rows else ""
 
     def _write(self, text: str) -> None:
-        """In one piece, so that nothing flickers."""
+        """Write in a single call to avoid flicker."""
         self._out.write(text)
         self._out.flush()
 
 
 class StatusLines(StatusArea):
-    """A line for each of some names, on standard error."""
+    """Shows one status line per name on stderr."""
 
     def __init__(self, names: Iterable[str], *, quiet: bool = False, live: bool | None = None) -> None:
         super().__init__(sys.stderr, live=live, quiet=quiet)
@@ -94,7 +97,7 @@ class StatusLines(StatusArea):
         self._use_color = should_use_color(sys.stderr)
 
     def set_status(self, name: str, text: str, colour: str = "", *, passing: bool = False) -> None:
-        """`passing`: of interest for a moment only, so shown nowhere but on a terminal."""
+        """Set the status for a name. A `passing` status is transient and shown only on a terminal."""
         if self.live or not passing:
             self._statuses[name] = escape_controls(text.replace("\n", " ")), colour if self._use_color else ""
             self.update(
@@ -103,18 +106,17 @@ class StatusLines(StatusArea):
 
 
 def strip_colors(text: str) -> str:
-    """Without colours."""
     return _COLOR_PATTERN.sub("", text)
 
 
 def display_width(text: str) -> int:
-    """The columns that a terminal needs for it."""
+    """Return the number of terminal columns that the text occupies."""
     text = strip_colors(text)
     return len(text) if text.isascii() else sum(map(_char_width, text))
 
 
 def truncate_to_width(text: str, room: int) -> str:
-    """As much as so many columns hold, with … where something was cut."""
+    """Truncate text to the given number of terminal columns, marking a cut with an ellipsis."""
     if display_width(text) <= room:
         return text
     kept, room = "", room - 1
@@ -131,6 +133,6 @@ def _char_width(char: str) -> int:
 
 
 def _sanitize_line(line: str) -> str:
-    """Others' texts move no cursor."""
+    """Escape control characters other than colors, so that untrusted text cannot move the cursor."""
     parts = _COLOR_PATTERN.split(line.expandtabs())
     return "".join(part if _COLOR_PATTERN.fullmatch(part) else escape_controls(part) for part in parts)

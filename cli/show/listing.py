@@ -1,7 +1,7 @@
-"""Printing lists: tables, templates, JSON and ids, by one definition of an object's columns.
+"""Prints lists as tables, templates, JSON or IDs from a single column definition.
 
-A list command has `Columns`: field name → (header, function of the API's object). `--format` picks from these fields by
-their names; the table shows the default ones.
+Each list command defines `Columns`, which maps a field name to (header, function of the API object). `--format` selects fields by
+name, and the table shows the default ones.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def print_list(
     quiet: str = "",
     trunc: bool = True,
 ) -> None:
-    """Print `items`: only the field `quiet` where it is named, else as `form` says ("", "table …", "json", a template)."""
+    """Print `items` in the format `form`: "", "table …", "json" or a template. If `quiet` names a field, it replaces the default table."""
     if quiet and form in ("", "table"):
         for item in items:
             print(columns[quiet][1](item))
@@ -50,7 +50,7 @@ def _label_title(key: str) -> str:
 
 
 def format_labels(labels: Mapping[str, str] | None) -> str:
-    """Labels in one line: "a=1,b=2"."""
+    """Format labels as "a=1,b=2"."""
     return ",".join(f"{key}={value}" for key, value in sorted((labels or {}).items()))
 
 

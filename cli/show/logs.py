@@ -1,4 +1,4 @@
-"""Logs of services and tasks on the terminal: each line with who wrote it."""
+"""Prints the logs of services and tasks, prefixing each line with its source."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ SWARM_DETAIL_PREFIX = "com.docker.swarm."
 def stream_logs(
     client: Client, path: str, query: dict[str, Any], naming: LogPrefixer | None, *, details: bool, tty: bool = False
 ) -> None:
-    """Show the logs at `path` to their end, each line with its writer as `naming` says. `tty`: they come as a terminal had them."""
+    """Print the log stream at `path` until it ends, with prefixes from `naming`. `tty` means that the stream is not multiplexed."""
     with client.stream("GET", path, query=query) as response:
         writer, splitter = LogWriter(naming, details=details, timestamps=bool(query.get("timestamps"))), FrameDecoder()
         for chunk in response.chunks():
@@ -27,7 +27,7 @@ def stream_logs(
 
 
 class LogPrefixer:
-    """Who wrote a line, from the details that the daemon sends with it: "web.1.abc123@node1"."""
+    """Builds a prefix such as "web.1.abc123@node1" from the details that the daemon sends with each line."""
 
     def __init__(self, names: NameResolver, task_ids: bool, trunc: bool) -> None:
         self._names = names
@@ -59,7 +59,7 @@ class LogPrefixer:
 
 
 class LogWriter:
-    """Puts each line's writer before it. A line is [TIMESTAMP ]DETAILS TEXT, the details key=value with commas between."""
+    """Writes log lines with their prefixes. Input lines are [TIMESTAMP ]DETAILS TEXT, with comma-separated key=value details."""
 
     def __init__(self, naming: LogPrefixer | None, *, details: bool, timestamps: bool) -> None:
         self._prefixer = naming

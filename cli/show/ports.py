@@ -1,4 +1,4 @@
-"""Published ports in one line: "0.0.0.0:8080->80/tcp, [::]:8080->80/tcp, 9000-9002/udp"."""
+"""Formats published ports on one line: "0.0.0.0:8080->80/tcp, [::]:8080->80/tcp, 9000-9002/udp"."""
 
 from __future__ import annotations
 
@@ -7,13 +7,11 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
     from typing import Any
 
-    _PortRange = tuple[
-        str, str, int, int, int
-    ]  # address, protocol, first private and public port (0: none), number of ports
+    _PortRange = tuple[str, str, int, int, int]  # address, protocol, first private port, first public port or 0, count
 
 
 def format_container_ports(ports: Iterable[Mapping[str, Any]]) -> str:
-    """The API's port list of a container ({IP, PrivatePort, PublicPort, Type}) with neighbours as ranges."""
+    """Format a container's port list ({IP, PrivatePort, PublicPort, Type}), merging consecutive ports into ranges."""
     found = {(p.get("IP") or "", p.get("Type") or "tcp", p["PrivatePort"], p.get("PublicPort") or 0) for p in ports}
     runs: list[_PortRange] = []
     for ip, protocol, private, public in sorted(found):
@@ -25,7 +23,7 @@ def format_container_ports(ports: Iterable[Mapping[str, Any]]) -> str:
 
 
 def _next_in_range(run: _PortRange) -> tuple[str, str, int, int]:
-    """The port that would make the run one longer."""
+    """Return the port that would extend the range by one."""
     ip, protocol, private, public, length = run
     return ip, protocol, private + length, public + length if public else 0
 

@@ -1,4 +1,4 @@
-"""How far bytes are on their way: a bar for those that we send, and the daemon's stream of messages about a transfer."""
+"""Shows transfer progress, both for uploads from this process and for the daemon's progress messages."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from cli.visible import escape_controls
 from common.sizes import format_size
 
 _BAR_WIDTH = 30
-_REDRAW_INTERVAL = 0.1  # seconds between two drawings
-_TRANSIENT_STATUSES = ("Downloading", "Extracting", "Pushing", "Verifying Checksum")  # told for terminals only
+_REDRAW_INTERVAL = 0.1  # seconds
+_TRANSIENT_STATUSES = ("Downloading", "Extracting", "Pushing", "Verifying Checksum")  # shown only on a terminal
 
 
 def with_progress_bar(pieces: Iterable[bytes], verb: str, total: int) -> Iterator[bytes]:
-    """The same pieces. A terminal on standard error shows how many bytes are through; `total` 0 where it is not known."""
+    """Pass chunks through, showing a progress bar if stderr is a terminal. `total` is 0 if unknown."""
     area, done, drawn = StatusArea(sys.stderr), 0, time.monotonic()
     for piece in pieces:
         done += len(piece)
@@ -30,7 +30,7 @@ def with_progress_bar(pieces: Iterable[bytes], verb: str, total: int) -> Iterato
 
 
 def format_progress_bar(done: int, total: int) -> str:
-    """ "[=====>    ]  1.2MB/5MB"; only the size where the total is not known."""
+    """Return a bar such as "[=====>    ]  1.2MB/5MB", or only the size if the total is unknown."""
     if total <= 0:
         return format_size(done)
     filled = min(_BAR_WIDTH, _BAR_WIDTH * done // total)
@@ -39,7 +39,7 @@ def format_progress_bar(done: int, total: int) -> str:
 
 
 def print_progress_messages(messages: Iterable[dict[str, Any]], *, quiet: bool = False) -> None:
-    """Print a stream of {stream | status, id, progressDetail | error}: a line for each layer. Raises ApiError for an error in it."""
+    """Print a stream of {stream | status, id, progressDetail | error} messages, one line per layer. Raises ApiError for an error."""
     layers: dict[str, str] = {}
     with StatusArea(sys.stdout) as area:
         for message in messages:
@@ -54,7 +54,7 @@ def print_progress_messages(messages: Iterable[dict[str, Any]], *, quiet: bool =
 
 
 def _show_status(area: StatusArea, layers: dict[str, str], message: dict[str, Any]) -> None:
-    """What is of no layer stands below those before it."""
+    """Show one status message. A message without progress details is printed below the layers so far."""
     name, status, detail = str(message.get("id") or ""), str(message["status"]), message.get("progressDetail")
     line = escape_controls(f"{name}: {status}" if name else status)
     if detail is None:

@@ -1,4 +1,4 @@
-"""Asking before something is removed."""
+"""Prompts for confirmation before destructive operations."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from cli.flags import grammar
 
 
 def confirm(force: bool, warning: str) -> None:
-    """Ask, unless `force`; raise Silent where the answer is no."""
+    """Prompt for confirmation, unless `force`. Raises SilentExit if the user declines."""
     if force:
         return
     try:

@@ -1,4 +1,4 @@
-"""Colours, only on a terminal and never where NO_COLOR is set; and the size of one."""
+"""Provides terminal colors and the terminal size. Colors are used only on a terminal, and never if NO_COLOR is set."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ _ANSI_CODES = {
     "bold": "1",
 }
 
+# distinguish items from each other and carry no meaning
 COLOR_PALETTE = (
     "cyan",
     "yellow",
@@ -27,11 +28,11 @@ COLOR_PALETTE = (
     "magenta",
     "blue",
     "red",
-)  # of things side by side, which say nothing by themselves
+)
 
 
 def is_ansi_terminal(stream: TextIO) -> bool:
-    """One that can do more than show text."""
+    """Return whether the stream is a terminal that supports escape sequences."""
     return stream.isatty() and os.environ.get("TERM") != "dumb"
 
 
@@ -40,12 +41,12 @@ def should_use_color(stream: TextIO | None = None) -> bool:
 
 
 def colorize(text: str, colour: str) -> str:
-    """`text` in a colour of _CODES, "" for none. Ask `coloured` first."""
+    """Wrap `text` in a color from _ANSI_CODES, or in none for "". Callers check `should_use_color` first."""
     return f"\033[{_ANSI_CODES[colour]}m{text}\033[0m" if colour else text
 
 
 def state_color(text: str) -> str:
-    """The colour of a state in words: trouble is red, waiting is yellow, what runs is green."""
+    """Return the color for a state: red for failed, yellow for pending and green for running."""
     words = text.lower()
     for colour, marks in _STATE_COLORS:
         if any(mark in words for mark in marks):
@@ -62,7 +63,7 @@ _STATE_COLORS = (
 
 
 def terminal_size() -> os.terminal_size:
-    """What it takes to know is loaded only for who has a terminal."""
+    """Return the terminal size. `shutil` is imported lazily, because only terminal output needs it."""
     import shutil
 
     return shutil.get_terminal_size()

@@ -1,4 +1,4 @@
-"""Tables in plain columns, fitted to the terminal."""
+"""Renders plain-text tables that fit the terminal."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ if TYPE_CHECKING:
 
 COLUMN_GAP = "   "
 MIN_COLUMN_WIDTH = 10
-MIN_SPARE_WIDTH = 6  # of a column that gives way first
+MIN_SPARE_WIDTH = 6  # for columns that are truncated first
 _STATE_HEADERS = ("STATUS", "STATE", "CURRENT STATE", "AVAILABILITY", "MANAGER STATUS")
 
 
 def render_table(
     rows: Sequence[Sequence[str]], width: int | None = None, colour: bool = False, spare: Collection[str] = ()
 ) -> list[str]:
-    """Lines of a table whose first row is the header; `width` None leaves cells as long as they are. Columns in `spare` are cut first."""
+    """Return the lines of a table whose first row is the header. Columns in `spare` are truncated first; none are if `width` is None."""
     widths = [max(len(cell) for cell in column) for column in zip(*rows, strict=True)]
     if width is not None:
         headers = [len(title) for title in rows[0]]
@@ -38,8 +38,7 @@ def render_table(
 def print_table(
     rows: Sequence[Sequence[str]], *, trunc: bool = True, spare: Collection[str] = (), below: Sequence[str] = ()
 ) -> None:
-    """Print a table, fitted to the terminal where there is one and `trunc` allows. `below`: what else is to be said of each row, on a line
-    of its own."""
+    """Print a table, truncated to the terminal's width if `trunc`. `below` holds an optional extra line for each row."""
     width = terminal_size().columns if trunc and sys.stdout.isatty() else None
     for number, line in enumerate(render_table(rows, width, should_use_color(), spare)):
         print(line)
@@ -57,7 +56,7 @@ def _format_row(row: Sequence[str], widths: Sequence[int], painted: Sequence[boo
 
 
 def _shrink_widths(widths: list[int], total: int, least: list[int]) -> list[int]:
-    """Cut the widest columns, one character at a time, until the line fits or all are at their least."""
+    """Shrink columns one character at a time, those with the most slack first, until the line fits or all are at their minimum."""
     excess = sum(widths) + len(COLUMN_GAP) * (len(widths) - 1) - total
     widths = list(widths)
     while excess > 0:

@@ -1,4 +1,4 @@
-"""Lists of tasks: names, nodes, states, for services, nodes and stacks."""
+"""Prints the task lists of services, nodes and stacks."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ DEFAULT_COLUMNS = ["ID", "Name", "Image", "Node", "DesiredState", "CurrentState"
 
 
 class NameResolver:
-    """Names of services and nodes by their ids, each asked for once; ids stand for themselves where nothing is known."""
+    """Resolves service and node IDs to names, caching each lookup. An unknown ID resolves to itself."""
 
     def __init__(self, client: Client, resolve: bool = True) -> None:
         self._client = client
@@ -34,14 +34,14 @@ class NameResolver:
         return self._lookup("nodes", node_id, lambda n: n["Spec"].get("Name") or n["Description"]["Hostname"])
 
     def task_name(self, task: Task) -> str:
-        """ "web.1", or "web.NODE" for tasks of a global service."""
+        """Return a name such as "web.1", or "web.NODE" for a task of a global service."""
         service = self.service_name(task.get("ServiceID") or "")
         if not service:
             return str(task.get("Name") or task["ID"])
         return f"{service}.{task.get('Slot') or task.get('NodeID') or ''}"
 
     def fetch_task(self, task_id: str) -> Task:
-        """Raises ApiError where it is gone."""
+        """Fetch a task. Raises ApiError if it no longer exists."""
         found: Task = self._client.get(object_path("tasks", task_id))
         return found
 
@@ -67,8 +67,10 @@ def print_tasks(
     quiet: bool,
     canary: Collection[str] = (),
 ) -> None:
-    """Print tasks by name, the newest of each first; older ones of a slot are drawn below it. `canary`: ids of those that alone have an
-    update. The rest is as `tasks_options` say."""
+    """Print tasks sorted by name, with each slot's older tasks below its newest.
+
+    `canary` holds the IDs of canary tasks. The other arguments come from `task_list_options`.
+    """
     names, trunc = NameResolver(client, not no_resolve), not no_trunc
     ordered = sorted(tasks, key=lambda t: -timestamp_seconds(t.get("CreatedAt")))
     ordered.sort(key=lambda t: (names.service_name(t.get("ServiceID") or ""), t.get("Slot") or 0, _global_task_node(t)))
@@ -81,12 +83,12 @@ def print_tasks(
 
 
 def _global_task_node(task: Task) -> str:
-    """Of a global service's task: where it is makes it another one."""
+    """Return the node ID for a task of a global service, where the node serves as the slot, and "" otherwise."""
     return "" if task.get("Slot") else task.get("NodeID") or ""
 
 
 def _print_task_table(tasks: Sequence[Task], columns: Columns, canary: Collection[str]) -> None:
-    """With the whole of each reason: in its column, or on a terminal below the task."""
+    """Print the default table with untruncated errors: in their column or, on a terminal, below each task."""
     columns = {**columns, "Error": ("ERROR", lambda t: _format_error(t, False))}
     below: list[str] = []
     shown = DEFAULT_COLUMNS
@@ -103,7 +105,7 @@ def _print_task_table(tasks: Sequence[Task], columns: Columns, canary: Collectio
 
 
 def _display_names(tasks: Sequence[Task], names: NameResolver) -> dict[str, str]:
-    """Task id → the name shown: " \\_ web.1" for one that another has replaced."""
+    """Map task IDs to display names, indenting tasks that have been replaced."""
     labels, previous = {}, ""
     for task in tasks:
         name = names.task_name(task)
@@ -126,7 +128,7 @@ def _columns(labels: Mapping[str, str], names: NameResolver, trunc: bool) -> Col
 
 
 def format_current_state(task: Task) -> str:
-    """ "Running 5 minutes ago"."""
+    """Return text such as "Running 5 minutes ago"."""
     status = task["Status"]
     return f"{status['State'].capitalize()} {format_timestamp_age(status.get('Timestamp')).lower()}"
 

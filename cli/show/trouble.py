@@ -1,4 +1,4 @@
-"""How things do that managers try again and again by themselves, such as receivers of messages."""
+"""Formats the status of operations that managers retry automatically, such as sending notifications."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from cli.visible import escape_controls
 
 
 def format_retry_status(tried: Mapping[str, str]) -> str:
-    """ "ok", or since when it fails, and why."""
+    """Return "ok", or the time of the first failure and the error."""
     if not tried["Trouble"]:
         return "ok"
     return f"failing since {format_timestamp_age(tried['FailingSince'])}: {escape_controls(tried['Trouble'])}"

@@ -1,4 +1,4 @@
-"""Ages and names in words, as Docker's users are used to read them."""
+"""Formats durations, ages and IDs as Docker's client does."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ _MINUTE, _HOUR, _DAY = 60, 3600, 86400
 
 
 def humanize_duration(duration: float) -> str:
-    """A length of time in seconds, roughly: "About a minute", "3 weeks"."""
+    """Format seconds as an approximate duration, such as "About a minute" or "3 weeks"."""
     if duration < 1:
         return "Less than a second"
     if duration < _MINUTE:
@@ -29,7 +29,7 @@ def _humanize_long_duration(hours: int, duration: float) -> str:
 
 
 def format_age(moment: float, now: float | None = None) -> str:
-    """A UNIX time as its distance: "5 minutes ago"; "N/A" for none."""
+    """Format a UNIX timestamp as an age, such as "5 minutes ago", or "N/A" for 0."""
     if not moment:
         return "N/A"
     return f"{humanize_duration((time.time() if now is None else now) - moment)} ago"
@@ -46,5 +46,5 @@ def short_id(text: str, length: int = 12) -> str:
 
 
 def ellipsize(text: str, width: int) -> str:
-    """At most `width` characters, the last one … where something was cut."""
+    """Truncate text to `width` characters, marking a cut with an ellipsis."""
     return text if len(text) <= width else text[: max(width - 1, 0)] + "…"

@@ -1,4 +1,4 @@
-"""What a container uses, computed from the API's stats as Docker's users know the figures."""
+"""Computes a container's resource usage from the API's stats, as `docker stats` does."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ Stats = dict[str, Any]
 
 
 class ContainerUsage(NamedTuple):
-    """One container's figures: percentages of 100 per CPU, sizes in bytes."""
+    """Holds one container's usage. `cpu` is a percentage of one CPU, and sizes are in bytes."""
 
     name: str
     id: str
@@ -30,7 +30,7 @@ class ContainerUsage(NamedTuple):
 
 
 def usage_from_stats(stats: Stats) -> ContainerUsage:
-    """The figures of one message of GET /containers/…/stats."""
+    """Compute the usage from one message of GET /containers/{id}/stats."""
     networks = (stats.get("networks") or {}).values()
     read, written = block_io_bytes(stats)
     return ContainerUsage(
@@ -48,7 +48,7 @@ def usage_from_stats(stats: Stats) -> ContainerUsage:
 
 
 def cpu_percent(stats: Stats) -> float:
-    """CPU time since the previous sample, in percent of one CPU."""
+    """Return the CPU time used since the previous sample, as a percentage of one CPU."""
     now, before = stats.get("cpu_stats") or {}, stats.get("precpu_stats") or {}
     used = _total_cpu_time(now) - _total_cpu_time(before)
     passed = (now.get("system_cpu_usage") or 0) - (before.get("system_cpu_usage") or 0)
@@ -63,7 +63,6 @@ def _total_cpu_time(cpu: Stats) -> int:
 
 
 def stats_columns(trunc: bool) -> dict[str, tuple[str, Any]]:
-    """The fields of `stats`."""
     return {
         "ID": ("CONTAINER ID", lambda u: u.id[:12] if trunc else u.id),
         "Container": ("CONTAINER", lambda u: u.id[:12] if trunc else u.id),

@@ -1,4 +1,4 @@
-"""Where a stack's services are to be reached, as a user types it."""
+"""Prints the URLs and ports at which a stack's services can be reached."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ from cli.show.ports import join_host_port
 from cli.stack.node import DeployNode
 from common.compose.names import STACK_LABEL
 
-PORT_ALLOCATION_TIMEOUT = 3.0  # seconds until the managers have chosen numbers for ports that have none
+PORT_ALLOCATION_TIMEOUT = 3.0  # seconds for the managers to assign published ports
 _POLL_INTERVAL = 0.1
-# Ports inside of containers at which programs speak HTTP by custom. All others are shown as host:port.
+# Container ports that conventionally serve HTTP or HTTPS. All others are shown as host:port.
 _SCHEMES_BY_PORT = {
     **dict.fromkeys((443, 8443, 9443), "https"),
     **dict.fromkeys((80, 3000, 4000, 4200, 5000, 5173, 8000, 8080, 8081, 8088, 8888, 9000, 9090), "http"),
 }
-_LOCALHOST_URL = re.compile(r"https?://([^/]*\.)?localhost(/|$)")  # such names lead to the machine that asks
+_LOCALHOST_URL = re.compile(r"https?://([^/]*\.)?localhost(/|$)")  # resolves to the client's own machine
 Service = dict[str, Any]
 
 
 def print_service_addresses(node: DeployNode, stack: str, names: Collection[str], *, every: bool = False) -> None:
-    """A line for each of these services that publishes ports, or for `every` one, on standard error."""
+    """Print a line to stderr for each named service that has addresses, or for all of them if `every`."""
     services = _wait_for_ports(node.client, stack)
     found = {name: [*service_addresses(node, one)] for name, one in services.items() if name in names}
     if any(one.get("URLs") for name, one in services.items() if name in names):
@@ -38,16 +38,16 @@ def print_service_addresses(node: DeployNode, stack: str, names: Collection[str]
 
 
 def _wait_for_routes(client: Client) -> None:
-    """Until they lead to the tasks that run: managers know of these first."""
+    """Wait until the nodes' proxies route to the running tasks, which the managers know about first."""
     try:
         client.get("/shoal/v1/cluster/web/ready")
     except ApiError as error:
-        if error.status != 404:  # an earlier release
+        if error.status != 404:  # older releases lack this endpoint
             raise
 
 
 def service_addresses(node: DeployNode, service: Service) -> Iterator[str]:
-    """Those by name, then those by ports, in the order of the numbers."""
+    """Yield a service's URLs, then its published ports in numerical order."""
     for url in service.get("URLs") or ():
         if node.client.is_local or not _LOCALHOST_URL.match(url):
             yield url
@@ -64,7 +64,7 @@ def service_addresses(node: DeployNode, service: Service) -> Iterator[str]:
 
 
 def _wait_for_ports(client: Client, stack: str) -> dict[str, Service]:
-    """The stack's services by their short names."""
+    """Return the stack's services by short name, after waiting briefly for their ports to be assigned."""
     end = time.monotonic() + PORT_ALLOCATION_TIMEOUT
     while True:
         found = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
@@ -75,7 +75,7 @@ def _wait_for_ports(client: Client, stack: str) -> dict[str, Service]:
 
 
 def _has_allocated_ports(service: Service) -> bool:
-    """Numbers of ports in host mode are chosen by the tasks' nodes."""
+    """Return whether all published ports are assigned. Host-mode ports are exempt, because each task's node assigns them."""
     wanted = (service["Spec"].get("EndpointSpec") or {}).get("Ports") or []
     given = (service.get("Endpoint") or {}).get("Ports") or []
     return len(given) >= len(wanted) and all(p.get("PublishedPort") or p["PublishMode"] == "host" for p in given)

@@ -1,4 +1,4 @@
-"""Images of services that have `build`: built by the daemon, pushed to the cluster's registry, so that every node has them."""
+"""Builds the images of services with `build`, and pushes them to the cluster's registry so that every node can pull them."""
 
 from __future__ import annotations
 
@@ -25,12 +25,15 @@ from common.compose.faults import ComposeError
 from common.notation.references import split_reference
 from common.reference import DEFAULT_DOMAIN, parse_reference
 
-EXIT_BUILD_FAILED = 17  # the exit code of a build that failed, as docker compose has it
+EXIT_BUILD_FAILED = 17  # same code as Docker Compose
 
 
 def build_project_images(node: DeployNode, project: Project, lines: StatusLines) -> dict[str, tuple[str, str]]:
-    """(image, digest) by service; the digest is "" where the image stays on this, the only node. Raises CliError before anything is
-    built where the managers refuse the file."""
+    """Build and push the project's images, and return (image, digest) by service.
+
+    The digest is "" if the image stays on the only node. Raises CliError before building anything if the managers reject the
+    file.
+    """
     if not (builds := plan_builds(project)):
         return {}
     address, client = _push_registry(node, builds), node.client
@@ -63,7 +66,7 @@ def build_project_images(node: DeployNode, project: Project, lines: StatusLines)
 
 
 def find_built_images(node: DeployNode, project: Project) -> dict[str, tuple[str, str]]:
-    """The same without building: what the images' names mean now. Raises CliError where one was never built."""
+    """Return (image, digest) by service from earlier builds. Raises CliError if an image was never built."""
     if not (builds := plan_builds(project)):
         return {}
     address = _push_registry(node, builds)
@@ -80,7 +83,7 @@ def find_built_images(node: DeployNode, project: Project) -> dict[str, tuple[str
 
 
 def _push_registry(node: DeployNode, builds: Collection[str]) -> str:
-    """Where the images go to, "" where they stay here. Raises CliError where the other nodes could not get them."""
+    """Return the registry to push to, or "" to keep images local. Raises CliError if other nodes could not pull them."""
     if not node.registry and not node.is_only_node:
         raise CliError(
             f"service {next(iter(builds))} is built here, and the cluster's other nodes cannot get its image: this node's registry "
@@ -103,7 +106,7 @@ def _find_built_image(client: Client, image: str, *, in_registry: bool) -> tuple
 
 
 def deployed_images(node: DeployNode, project: Project) -> dict[str, tuple[str, str]]:
-    """Those that the services have now, or would have."""
+    """Return (image, digest) as currently deployed for each service with `build`, or the name that its image would get."""
     builds = plan_builds(project)
     if not builds:
         return {}
@@ -123,7 +126,7 @@ def deployed_images(node: DeployNode, project: Project) -> dict[str, tuple[str, 
 
 
 def _target_image_name(project: Project, service: str, registry: str) -> str:
-    """In the cluster's registry, under the name that the file gives it there or elsewhere."""
+    """Return the name of a service's image, with any registry from the compose file replaced by the cluster's."""
     found = parse_reference(built_image_name(project, service)).with_default_tag()
     path = found.path.removeprefix("library/") if found.domain == DEFAULT_DOMAIN else found.path
     return f"{registry}/{path}:{found.tag}" if registry else f"{path}:{found.tag}"
@@ -131,7 +134,7 @@ def _target_image_name(project: Project, service: str, registry: str) -> str:
 
 @contextmanager
 def _reporting_build_errors(project: Project, service: str) -> Iterator[None]:
-    """Within the block every failure is that of a build, told with its place in the file."""
+    """Report errors in the block as build failures, with the location in the compose file."""
     try:
         yield
     except ConnectError:
@@ -150,7 +153,7 @@ def _reporting_build_errors(project: Project, service: str) -> Iterator[None]:
 
 
 def _build_image(client: Client, build: ServiceBuild, image: str, board: BuildDisplay) -> str:
-    """The image's id."""
+    """Build one image and return its ID."""
     id = ""
     with stream_build(client, build.query | {"t": [image, *build.query["t"]]}, build.sources) as events:
         for document in events:
@@ -187,7 +190,7 @@ def _tag_image(client: Client, id: str, image: str) -> None:
 
 
 def _tag_with_image_id(client: Client, image: str, id: str) -> tuple[str, str]:
-    """Under a tag of its content, so that a changed image is another one."""
+    """Tag a local image with its ID prefix, so that a changed image gets a new name. Return (name, "")."""
     repository, _ = split_reference(image)
     tag = id.partition(":")[2][:12]
     client.post(image_path(image, "tag"), repo=repository, tag=tag)
@@ -195,7 +198,7 @@ def _tag_with_image_id(client: Client, image: str, id: str) -> tuple[str, str]:
 
 
 class _OneLineBuildDisplay(BuildDisplay):
-    """A build as one line: its present step. What a step that failed had said stays."""
+    """Shows a build's current step on one status line. The output of a failed step is printed permanently."""
 
     def __init__(self, lines: StatusLines, service: str) -> None:
         super().__init__(sys.stderr)

@@ -1,4 +1,4 @@
-"""Taking a stack down, and waiting until its containers have ended."""
+"""Removes a stack and waits for its containers to stop."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from cli.stack.request import stack_path
 from cli.stack.watching import STACK_POLL_INTERVAL
 from common.compose.names import STACK_LABEL
 
-VOLUME_REMOVAL_TIMEOUT = 10.0  # seconds in which a volume goes that no container uses
+VOLUME_REMOVAL_TIMEOUT = 10.0  # seconds to wait for an unused volume to be removed
 
 
 def remove_stack(client: Client, name: str, *, volumes: bool = False) -> None:
-    """Raises ApiError where there is no such stack."""
+    """Remove a stack and show the progress. Raises ApiError if it does not exist."""
     found = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
-    names = {service["ID"]: service["Spec"]["Name"] for service in found}  # others of these names may come meanwhile
+    names = {service["ID"]: service["Spec"]["Name"] for service in found}  # by ID, since the names may be reused
     steps = client.delete(stack_path(name), volumes=volumes or None)["Steps"]
     services = [step["Name"] for step in steps if step["Kind"] == "service"]
     lines = StatusLines(f"{step['Kind']} {step['Name']}" for step in steps)
@@ -33,7 +33,7 @@ def remove_stack(client: Client, name: str, *, volumes: bool = False) -> None:
         services = [service for service in services if service in left]
         time.sleep(STACK_POLL_INTERVAL if services else 0)
     for step in steps:
-        if step["Kind"] not in ("service", "volume"):  # which the services used until now
+        if step["Kind"] not in ("service", "volume"):  # in use until the services stopped
             lines.set_status(f"{step['Kind']} {step['Name']}", "removed", "green")
     for step in steps:
         if step["Kind"] == "volume":
@@ -44,7 +44,10 @@ def remove_stack(client: Client, name: str, *, volumes: bool = False) -> None:
 
 
 def _wait_for_volume_removal(client: Client, volume: str) -> bool:
-    """Whether this node has no such volume, or soon has none. Others do the same, those that are down once they are back."""
+    """Wait for a volume to disappear from this node, and return whether it did.
+
+    Other nodes remove it too; those that are down do so when they return.
+    """
     end = time.monotonic() + VOLUME_REMOVAL_TIMEOUT
     while time.monotonic() < end:
         try:

@@ -1,4 +1,4 @@
-"""The logs of a stack's services together, each with its colour, for as long as somebody looks."""
+"""Streams the interleaved logs of a stack's services, each in a different color."""
 
 from __future__ import annotations
 
@@ -26,8 +26,10 @@ class StackLogs:
         self._since = since
 
     def follow(self, watch: DeploymentMonitor, *, restarts: bool = False) -> None:
-        """Until the stack is gone, or has nothing left to run (unless something `restarts` it). What becomes of an update meanwhile is told
-        between the lines."""
+        """Stream logs until the stack is removed or has nothing left to run. Service failures are reported between the lines.
+
+        With `restarts`, keep streaming after all tasks have exited, because they may be restarted.
+        """
         begin = watch.poll_health()
         told, goes_on = {name: state.failure for name, state in begin.items()}, restarts or not _have_all_ended(begin)
         readers = []
@@ -51,10 +53,10 @@ class StackLogs:
             if not restarts and _have_all_ended(states):
                 break
             time.sleep(max(STACK_POLL_INTERVAL, 1))
-        time.sleep(STACK_POLL_INTERVAL)  # the last lines are on their way
+        time.sleep(STACK_POLL_INTERVAL)  # let the last lines arrive
 
     def follow_in_background(self, watch: DeploymentMonitor) -> None:
-        """The same in a thread, for as long as the process has something else to do."""
+        """Stream logs in a daemon thread until the process exits."""
         threading.Thread(target=self._follow_reporting_errors, args=(watch,), daemon=True).start()
 
     def _follow_reporting_errors(self, watch: DeploymentMonitor) -> None:
@@ -75,12 +77,12 @@ class StackLogs:
 
 
 def _print_status(text: str) -> None:
-    """As one piece: logs are written meanwhile."""
+    """Print a message in a single write, because logs are printed concurrently."""
     write_frame(STDERR, f"{text}\n".encode())
 
 
 class ComposeLogPrefixer(LogPrefixer):
-    """ "web.1", as the compose file calls the service; on a terminal each service has its colour."""
+    """Builds prefixes such as "web.1" from compose service names. On a terminal, each service gets a color."""
 
     def __init__(self, client: Client, services: list[Service]) -> None:
         super().__init__(NameResolver(client), task_ids=False, trunc=True)

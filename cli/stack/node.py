@@ -1,4 +1,4 @@
-"""The node whose daemon a deploy goes to, as it describes itself: asked once, and only where somebody wants to know."""
+"""Describes the node that receives a deployment. Its info is fetched lazily, and only once."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from common.composefile.normalize import LocalNode
 
 
 class DeployNode:
-    """For one deploy: the cluster may look different at the next."""
+    """Caches a node's info. Use one instance per deployment, because the cluster may change in between."""
 
     def __init__(self, client: Client) -> None:
         self.client = client
@@ -22,20 +22,20 @@ class DeployNode:
 
     @property
     def registry(self) -> str:
-        """The cluster's own, as this node serves it; "" where it is off."""
+        """The address at which this node serves the cluster's registry, or "" if it is disabled."""
         return (self._info.get("RegistryConfig") or {}).get("Own") or ""
 
     @property
     def resolves_digests(self) -> bool:
-        """Whether the daemon finds out what a stack's images mean; one of the last release leaves it to its clients."""
+        """Whether the daemon resolves a stack's image digests. The previous release leaves that to the client."""
         return bool((self._info.get("RegistryConfig") or {}).get("Asks"))
 
     @property
     def is_only_node(self) -> bool:
-        """Whether there is no other node."""
+        """Whether this is the cluster's only node."""
         return ((self._info.get("Swarm") or {}).get("Nodes") or 1) <= 1
 
     @property
     def local_node(self) -> LocalNode | None:
-        """This machine as a node, where it is this one."""
+        """The node's ID and name if it runs on this machine, otherwise None."""
         return LocalNode(self._info["Swarm"]["NodeID"], self._info["Name"]) if self.client.is_local else None

@@ -1,4 +1,4 @@
-"""Options that say which project is meant, as docker compose has them."""
+"""Declares the options that select a compose project, matching Docker Compose."""
 
 from __future__ import annotations
 
@@ -48,6 +48,6 @@ service_options = option_group(
 
 
 def project_options_from(options: dict[str, Any]) -> ProjectOptions:
-    """What the options say, by the names of a command's parameters."""
+    """Build ProjectOptions from a command's parsed parameters."""
     words = (options["files"], options["project"], options["env_files"], options["profiles"])
     return ProjectOptions(*words, options.get("names", ()), options.get("scales", ()))

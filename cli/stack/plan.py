@@ -1,4 +1,4 @@
-"""A plan as people read it."""
+"""Formats a deployment plan for display."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from cli.visible import escape_controls
 
 Plan = dict[str, Any]
 Step = dict[str, Any]
-_RERUN = "again"  # what is done with a service that is kept, and has ended
+_RERUN = "again"  # pseudo-action for an unchanged service whose exited tasks rerun
 _ACTION_MARKERS = {"create": ("+", "green"), "update": ("~", "yellow"), "remove": ("-", "red"), _RERUN: (">", "yellow")}
 _ACTION_SUMMARIES = {"create": "to create", "update": "to change", "remove": "to remove", _RERUN: "to run again"}
-_MAX_VALUE_LENGTH = 200  # characters of a value
+_MAX_VALUE_LENGTH = 200  # characters
 
 
 def format_plan(plan: Plan) -> list[str]:
-    """Services last: they are what people look for."""
+    """Return the lines of a plan. Services come last, because readers care most about them."""
     steps = [(_display_action(step), step) for step in plan["Steps"] if _display_action(step) in _ACTION_MARKERS]
     if not steps:
         return [f"Nothing changes: {plan['Name']} is as the file says"]
@@ -41,7 +41,7 @@ def _format_step(action: str, step: Step) -> Iterator[str]:
     head = f"{mark} {step['Kind']} {escape_controls(step['Name'])}"
     yield colorize(head, colour) if should_use_color() else head
     fields = step.get("Shown") or step.get("Fields") or []
-    if action == "create" and "Shown" not in step:  # by a manager of an earlier release
+    if action == "create" and "Shown" not in step:  # from an older manager
         fields = [field for field in fields if field["Name"] in ("image", "deploy.replicas")]
     width = max((len(escape_controls(field["Name"])) for field in fields), default=0)
     for field in fields:
@@ -58,7 +58,7 @@ def _format_step(action: str, step: Step) -> Iterator[str]:
 
 
 def _format_value(text: str) -> str:
-    """Short, but for images, whose ends are what differs."""
+    """Truncate a value for display. Pinned images keep their name and a digest prefix, since they differ at the end."""
     shown = escape_controls(text.replace("\n", " "))
     name, at, digest = shown.partition("@sha256:")
     if at:
@@ -67,6 +67,6 @@ def _format_value(text: str) -> str:
 
 
 def print_plan_notes(plan: Plan) -> None:
-    """What the managers say of the file, beside what changes."""
+    """Print the managers' notes about the compose file to stderr."""
     for note in plan.get("Notes") or ():
         grammar.echo(note, err=True)

@@ -1,4 +1,4 @@
-"""The key `build` of a compose file's services: what the builder is asked for, and in which order."""
+"""Parses the `build` key of compose services into build requests, and orders them by dependency."""
 
 from __future__ import annotations
 
@@ -49,19 +49,19 @@ _BUILD_KEYS = (
 
 
 class ServiceBuild(NamedTuple):
-    """`query` is that of POST /build. Contexts of `sources` may be "service:NAME" still."""
+    """Holds one service's build request. `query` is for POST /build. Contexts in `sources` may still be "service:NAME"."""
 
     sources: BuildSources
     query: dict[str, Any]
 
     @property
     def context_services(self) -> dict[str, str]:
-        """By context: the services whose images are contexts."""
+        """The services whose images are used as contexts, by context name."""
         found = self.sources.contexts.items()
         return {name: place.removeprefix(SERVICE_PREFIX) for name, place in found if place.startswith(SERVICE_PREFIX)}
 
     def with_images(self, images: Mapping[str, str]) -> ServiceBuild:
-        """With what its contexts mean where they are services; `images` by service."""
+        """Return a copy with each "service:NAME" context replaced by that service's image from `images`."""
         from cli.build.further import IMAGE_CONTEXT_PREFIX
 
         found = {name: f"{IMAGE_CONTEXT_PREFIX}{images[service]}" for name, service in self.context_services.items()}
@@ -69,7 +69,7 @@ class ServiceBuild(NamedTuple):
 
 
 def plan_builds(project: Project) -> dict[str, ServiceBuild]:
-    """By service, those first whose images others are built with. Only what is meant, and what that needs. Raises CliError."""
+    """Return the builds that the selected services need, by service, with dependencies first. Raises CliError."""
     services = project.compose["services"]
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
         found = {

@@ -1,4 +1,4 @@
-"""A project for the managers, and what they answer. The daemon on the way finds its images' digests, with this user's accounts."""
+"""Builds and sends a deployment request. The receiving daemon resolves image digests with this user's registry credentials."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from common.composefile.contents import Contents, read_contents
 from common.composefile.normalize import legacy_services, normalize_project
 
 STACKS_PATH = "/shoal/v1/cluster/stacks"
-DeploymentBody = dict[str, Any]  # a Deployment
+DeploymentBody = dict[str, Any]  # JSON form of a Deployment
 
 
 def stack_path(name: str, action: str = "") -> str:
@@ -31,7 +31,7 @@ def stack_path(name: str, action: str = "") -> str:
 
 
 def deploying_user() -> str:
-    """Who deploys, for the stack's history."""
+    """Return "user@host" for the stack's history."""
     try:
         name = getpass.getuser()
     except (KeyError, OSError):
@@ -40,7 +40,7 @@ def deploying_user() -> str:
 
 
 def build_deployment(node: DeployNode, project: Project, built: Mapping[str, tuple[str, str]]) -> DeploymentBody:
-    """The request's body. `built`: (image, digest) of the services whose images were made here. Raises CliError."""
+    """Build the request body. `built` holds (image, digest) for the services whose images were built here. Raises CliError."""
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
         sections = normalize_project(project.compose, node.local_node)
         files = read_contents(project.compose, project.only)
@@ -62,13 +62,16 @@ def build_deployment(node: DeployNode, project: Project, built: Mapping[str, tup
 
 
 def _prepare_service(service: dict[str, Any], built: tuple[str, str] | None) -> dict[str, Any]:
-    """Without what is done here."""
+    """Drop the keys that the client handles, and substitute the built image."""
     sent = {key: value for key, value in service.items() if key not in ("build", "develop", "profiles")}
     return sent | ({"image": built[0]} if built else {})
 
 
 def encode_deployment(project: Sections, files: Contents, **more: Any) -> DeploymentBody:
-    """`more`: further fields. The daemon finds digests and accounts for services that Images and Accounts do not name."""
+    """Encode a project and its files as a request body, with the extra fields in `more`.
+
+    The daemon resolves digests and credentials for services that are not listed in Images and Accounts.
+    """
     held = {
         f"{section}.{name}": base64.b64encode(data).decode()
         for section, found in files.items()
@@ -78,7 +81,7 @@ def encode_deployment(project: Sections, files: Contents, **more: Any) -> Deploy
 
 
 def complete_deployment(node: DeployNode, name: str, body: DeploymentBody) -> tuple[DeploymentBody, dict[str, str]]:
-    """A deployment with what only this machine knows: its user, and headers with his accounts."""
+    """Add what only the client knows to a deployment. Return the body with the user's name, and the registry credential headers."""
     services = (body.get("Project") or {}).get("services") or {}
     images = {key: str(service.get("image") or "") for key, service in services.items()}
     if not node.resolves_digests:
@@ -89,7 +92,7 @@ def complete_deployment(node: DeployNode, name: str, body: DeploymentBody) -> tu
 def _adapt_for_older_daemon(
     client: Client, name: str, body: DeploymentBody, images: Mapping[str, str]
 ) -> DeploymentBody:
-    """For a daemon of the last release, which asks no registries, and takes a stack without revisions only as a whole."""
+    """Adapt a deployment for the previous release, which resolves no digests and accepts a stack without revisions only as a whole."""
     found = {
         key: resolve_image_digest(client, image) for key, image in images.items() if key not in body["Images"] and image
     }
@@ -108,7 +111,7 @@ def send_deployment(
     dry_run: bool = False,
     exit_code: int = EXIT_INVALID_COMPOSE,
 ) -> DeploymentBody:
-    """The plan. Raises CliError with everything that is wrong, each with its line."""
+    """Send a deployment and return the plan. Raises CliError that lists every error with its line."""
     body, headers = complete_deployment(node, project.name, body)
     try:
         plan: DeploymentBody = node.client.post(

@@ -1,4 +1,4 @@
-"""A stack's services until all are as wanted: a line each, with why one is not."""
+"""Waits for a stack's services to converge, showing a status line for each."""
 
 from __future__ import annotations
 
@@ -15,14 +15,12 @@ from common.compose.names import STACK_LABEL
 from common.givenup import summarize_update_failure
 
 STACK_POLL_INTERVAL = 0.3  # seconds
-SHORT_MONITOR_PERIOD = 0.5  # seconds that new tasks have to last for who sees their logs next: one may fail at once
-STATUS_REPORT_INTERVAL = (
-    10.0  # seconds after which it is said again, and for how long already, that a service is on its way
-)
+SHORT_MONITOR_PERIOD = 0.5  # seconds to monitor new tasks before their logs are shown, to catch immediate failures
+STATUS_REPORT_INTERVAL = 10.0  # seconds between reports of how long a service has been pending
 
 
 class DeploymentMonitor:
-    """One deploy's services, by its plan. `calm`: the most seconds for which new tasks are watched once they are up."""
+    """Monitors the services in a deployment plan. `calm` caps the seconds for which new tasks are monitored once they are up."""
 
     def __init__(self, client: Client, plan: dict[str, Any], calm: float = math.inf) -> None:
         steps = {step["Name"]: step for step in plan["Steps"] if step["Kind"] == "service"}
@@ -34,14 +32,15 @@ class DeploymentMonitor:
             name for name, step in steps.items() if step.get("Restarts")
         }
         self._max_monitor_period = calm
-        self._healthy_since: dict[str, float] = {}  # since when all tasks of a service are up
-        self._last_status: dict[str, tuple[str, float]] = {}  # what is in its way, and since when
+        self._healthy_since: dict[str, float] = {}  # when all tasks of each service became healthy
+        # each pending service's status, and when it was first seen
+        self._last_status: dict[str, tuple[str, float]] = {}
         self._expected_services = {
             name.removeprefix(f"{self._stack}_") for name, step in steps.items() if step["Action"] != "remove"
         }
 
     def poll_health(self) -> dict[str, ServiceHealth]:
-        """By their short names. What this deploy did not change may have gone back to what it was before."""
+        """Return each service's health by short name. A rollback counts as a failure only if this deployment changed the service."""
         found = {}
         for service, now in fetch_service_health(self._client, label=[f"{STACK_LABEL}={self._stack}"]):
             name, update = service["Spec"]["Name"], service.get("UpdateStatus") or {}
@@ -60,7 +59,10 @@ class DeploymentMonitor:
         return time.monotonic() - since >= min(monitor_period(service, now), self._max_monitor_period)
 
     def wait_until_converged(self, lines: StatusLines, *, limit: float = 0, strict: bool = False) -> bool:
-        """Until all services are as wanted, or one has failed: False, or CliError where that is `strict` or takes longer than `limit`."""
+        """Wait until all services converge, one fails, or `limit` seconds pass. Return whether they converged.
+
+        With `strict`, raise CliError instead of returning False.
+        """
         begun = time.monotonic()
         while True:
             found = self.poll_health()
@@ -80,8 +82,10 @@ class DeploymentMonitor:
         return settled
 
     def wait_until_started(self, lines: StatusLines) -> None:
-        """Until all containers have started, as `docker compose up -d` has it. Raises CliError where one cannot. What lasts, such as a
-        missing node, is told instead of waited for."""
+        """Wait until all containers have started, like `docker compose up -d`. Raises CliError if one cannot start.
+
+        A persistent problem, such as a missing node, is reported instead of waited for.
+        """
         while True:
             found = {name: one for name, one in self.poll_health().items() if not one.started}
             for name, one in found.items():
@@ -101,11 +105,11 @@ class DeploymentMonitor:
             raise CliError("\n".join(failures))
 
     def _status_age(self, name: str) -> float:
-        """Seconds since the same is said of the service."""
+        """Return the seconds since the service's status last changed."""
         return time.monotonic() - self._last_status.get(name, ("", time.monotonic()))[1]
 
     def _status_line(self, name: str, now: ServiceHealth, *, strict: bool) -> tuple[str, str]:
-        """Text and colour. Where failures are `strict`, the error says why."""
+        """Return a service's status text and color. With `strict`, omit the failure reason, which the raised error contains."""
         if now.failure:
             return now._replace(why="").summary if strict else now.failure, "red"
         if now.is_healthy:

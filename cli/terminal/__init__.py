@@ -1,1 +1,1 @@
-"""The user's terminal and a container's streams: frames, raw mode, attached sessions, signals."""
+"""Connects the user's terminal to a container's streams: demultiplexing, raw mode, resizing and detach keys."""

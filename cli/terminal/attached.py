@@ -1,4 +1,4 @@
-"""A container or an exec attached to this process: streams, raw mode, window size, the keys that detach, and why it ended."""
+"""Runs an attached session with a container or exec, handling raw mode, window size and detach keys."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ DEFAULT_DETACH_KEYS = "ctrl-p,ctrl-q"
 
 
 class AttachOptions:
-    """What is attached: whether input is fed, whether the other side has a terminal, and the keys that detach."""
+    """Specifies whether stdin is attached, whether the container has a TTY, and the detach keys."""
 
     def __init__(self, stdin: bool, tty: bool, keys: str = DEFAULT_DETACH_KEYS) -> None:
         self.stdin, self.tty, self.keys = stdin, tty, keys
@@ -24,9 +24,9 @@ class AttachOptions:
 def run_attached(
     connection: Connection, streams: AttachOptions, resize: Callable[[int, int], object] | None = None
 ) -> bool:
-    """Move bytes until the daemon ends the stream. True where the user typed the keys that detach.
+    """Relay data until the daemon closes the stream. Return True if the user typed the detach keys.
 
-    `resize(rows, columns)` is called for a terminal, now and when the window changes.
+    With a TTY, `resize(rows, columns)` is called initially and whenever the window size changes.
     """
     watch = DetachKeyDetector(parse_detach_keys(streams.keys or DEFAULT_DETACH_KEYS))
     stdin = sys.stdin.fileno() if streams.stdin and not sys.stdin.closed else None
@@ -42,7 +42,10 @@ def run_attached(
 
 
 def parse_detach_keys(text: str) -> bytes:
-    """ "ctrl-p,ctrl-q" → b"\\x10\\x11": letters, or ctrl- and one of a-z @ [ \\ ] ^ _. Raises ValueError."""
+    """Parse a key sequence such as "ctrl-p,ctrl-q" into bytes. Raises ValueError.
+
+    Each key is an ASCII character, or "ctrl-" followed by a letter, a backslash or one of @ [ ] ^ _.
+    """
     return bytes(_parse_key(part, text) for part in text.split(","))
 
 
@@ -58,7 +61,7 @@ def _parse_key(part: str, text: str) -> int:
 
 
 class DetachKeyDetector:
-    """Remembers the end of what was typed. The daemon acts on the keys; this only tells why the stream ended."""
+    """Detects whether the most recent input was the detach keys. The daemon performs the detach; this only explains the EOF."""
 
     def __init__(self, keys: bytes) -> None:
         self._keys = keys

@@ -1,6 +1,6 @@
-"""The daemon's multiplexed stream: frames of stdout and stderr, taken apart and written out.
+"""Splits the daemon's multiplexed stream into stdout and stderr.
 
-A frame is its stream (1 stdout, 2 stderr, 3 an error of the daemon), three zero bytes, its length in 4 bytes, its payload.
+A frame consists of a stream byte (1 stdout, 2 stderr, 3 daemon error), three zero bytes, a 4-byte length and the payload.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _HEADER_SIZE = 8
 
 
 class FrameDecoder:
-    """Sans-IO: bytes in, (stream, payload) out; a frame may arrive in pieces, and so does its payload leave."""
+    """Parses frames into (stream, payload) without I/O. A payload that arrives in parts is also yielded in parts."""
 
     def __init__(self) -> None:
         self._header = b""
@@ -26,7 +26,7 @@ class FrameDecoder:
         self._remaining = 0
 
     def feed(self, data: bytes) -> Iterator[tuple[int, bytes]]:
-        """Raises CliError where the bytes are no frames."""
+        """Yield the payloads in `data`. Raises CliError if it is not a multiplexed stream."""
         while data:
             if not self._remaining:
                 data = self._read_header(data)
@@ -48,7 +48,7 @@ class FrameDecoder:
 
 
 def write_all(fd: int, data: bytes) -> None:
-    """Write everything to a file descriptor."""
+    """Write all of `data` to a file descriptor."""
     view = memoryview(data)
     while view:
         view = view[os.write(fd, view) :]

@@ -1,6 +1,6 @@
-"""Moving bytes between this process's standard streams and a connection that was taken over, until either side ends.
+"""Copies data between this process's standard streams and a hijacked connection.
 
-One thread, one poll loop: a slow daemon stops the reading of input, and neither side can block the other.
+A single thread runs one poll loop. A slow daemon pauses the reading of input, and neither direction can block the other.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _READ_EVENTS = select.POLLIN | select.POLLHUP | select.POLLERR
 
 
 class StreamPump:
-    """One attached session. `typed` is told what was read from `stdin` (a file descriptor, None for no input)."""
+    """Relays one attached session. `stdin` is a file descriptor, or None for no input. `typed` is called with the data read from it."""
 
     def __init__(
         self,
@@ -41,7 +41,7 @@ class StreamPump:
         self._outgoing = b""
 
     def run(self) -> None:
-        """Returns when the daemon ends the stream. Raises ConnectError where it breaks."""
+        """Relay data until the daemon closes the stream. Raises ConnectError if the connection is lost."""
         self._write_output(self._connection.take_buffered())
         self._sock.setblocking(False)
         try:
@@ -53,7 +53,7 @@ class StreamPump:
             self._connection.close()
 
     def _run_once(self) -> bool:
-        """Wait for something and do it; False at the end of the stream."""
+        """Wait for I/O and handle it. Return False at the end of the stream."""
         ready = self._poll()
         if self._stdin is not None and ready.get(self._stdin, 0) & _READ_EVENTS:
             self._read_input()
@@ -88,7 +88,7 @@ class StreamPump:
         except (BlockingIOError, _tls_would_block_error()):
             return
         except (BrokenPipeError, ConnectionResetError):
-            # The container no longer takes input; what it still says is to be shown.
+            # The container no longer accepts input, but its remaining output must still be shown.
             self._outgoing, self._stdin = b"", None
             return
         self._outgoing = self._outgoing[sent:]
@@ -97,7 +97,7 @@ class StreamPump:
         try:
             self._sock.shutdown(SHUT_WR)
         except OSError:
-            return  # the daemon has hung up already
+            return  # the daemon has already closed the connection
 
     def _receive(self) -> bool:
         try:
@@ -120,12 +120,12 @@ class StreamPump:
 
 
 def _has_buffered_tls_data(sock: object) -> bool:
-    """True where TLS holds decrypted bytes that poll does not see."""
+    """Return whether TLS has buffered decrypted bytes, which poll cannot see."""
     pending = getattr(sock, "pending", None)
     return pending is not None and pending() > 0
 
 
 def _tls_would_block_error() -> type[Exception]:
-    """ssl's "want read/write" without importing ssl where no TLS is used."""
+    """Return the exception for a TLS operation that would block, without importing `ssl` if TLS is unused."""
     ssl = sys.modules.get("ssl")
     return ssl.SSLWantReadError if ssl else BlockingIOError

@@ -1,4 +1,4 @@
-"""The terminal of this process: whether there is one, and its size."""
+"""Checks for a terminal and reads its size."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from cli.api.errors import CliError
 
 
 def check_terminal(stdin: bool, tty: bool) -> None:
-    """Raise CliError where a container's terminal is to be fed from something that is none."""
+    """Raise CliError if stdin is to be attached to a container's TTY but is not a terminal."""
     if stdin and tty and not sys.stdin.isatty():
         raise CliError("the input device is not a TTY: leave out -t, or run this from a terminal")
 
 
 def console_size() -> tuple[int, int]:
-    """(rows, columns) of the terminal, (0, 0) where there is none."""
+    """Return the terminal's (rows, columns), or (0, 0) if there is no terminal."""
     for fd in (1, 0, 2):
         try:
             found = os.get_terminal_size(fd)

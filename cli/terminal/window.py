@@ -1,4 +1,4 @@
-"""The terminal of this process while a container has it: raw mode, and following the window's size."""
+"""Manages the terminal while a container is attached: raw mode and window size changes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from cli.terminal.tty import console_size
 
 @contextmanager
 def raw_mode(fd: int | None) -> Iterator[None]:
-    """Hand every key to the container as it is typed (`fd` None: none is); puts the terminal back on any way out."""
+    """Put the terminal in raw mode for the block, and always restore it. Do nothing if `fd` is None or not a terminal."""
     import termios
     import tty
 
@@ -23,7 +23,7 @@ def raw_mode(fd: int | None) -> Iterator[None]:
         return
     before = termios.tcgetattr(fd)
     try:
-        tty.setraw(fd, termios.TCSANOW)  # keeps what was typed ahead
+        tty.setraw(fd, termios.TCSANOW)  # preserves type-ahead
         yield
     finally:
         termios.tcsetattr(fd, termios.TCSADRAIN, before)
@@ -31,7 +31,7 @@ def raw_mode(fd: int | None) -> Iterator[None]:
 
 @contextmanager
 def forward_window_size(resize: Callable[[int, int], object] | None) -> Iterator[None]:
-    """Call `resize(rows, columns)` now and whenever the window changes; a container that is not ready is no error."""
+    """Call `resize(rows, columns)` now and on each window change. Errors are ignored, since the container may not be ready."""
 
     def update(number: int = 0, frame: FrameType | None = None) -> None:
         rows, columns = console_size()

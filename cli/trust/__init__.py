@@ -1,1 +1,1 @@
-"""Making the browsers and programs of this machine trust an authority, and ending that."""
+"""Adds a CA certificate to this machine's system and browser trust stores, and removes it again."""

@@ -1,4 +1,4 @@
-"""Browsers' own stores: databases of NSS, one for all of Chromium's kind, and one in each profile of Firefox. `certutil` changes them."""
+"""Manages browser trust stores with `certutil`. These are NSS databases: one for Chromium-based browsers, and one per Firefox profile."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ CERTUTIL_MISSING_MESSAGE = (
     "certutil is missing: install libnss3-tools (Debian, Ubuntu), nss-tools (Fedora, RHEL, Alpine), nss (Arch) "
     "or mozilla-nss-tools (SUSE)"
 )
-_CHROMIUM_DEFAULT_DB = ".pki/nssdb"  # Chromium takes it where it is there, whatever its version
-_NSS_DB_GLOBS = {  # below HOME. Flatpak's Chromium keeps none
+_CHROMIUM_DEFAULT_DB = ".pki/nssdb"  # all Chromium versions use it if it exists
+_NSS_DB_GLOBS = {  # relative to HOME; Flatpak's Chromium has none
     CHROMIUM: (
         _CHROMIUM_DEFAULT_DB,
         ".local/share/pki/nssdb",
@@ -54,14 +54,14 @@ _COMMAND_TIMEOUT = 30  # seconds
 
 
 class BrowserOwner(NamedTuple):
-    """Whose browsers they are. `ids`: user and group to be for them, None for who asks."""
+    """Identifies the user whose browsers are configured. `ids` is the (UID, GID) to run as, or None for the current user."""
 
     home: Path
     ids: tuple[int, int] | None = None
 
 
 def find_browser_owner() -> BrowserOwner:
-    """Behind sudo it is who called that: files that root makes in their databases would lock them out."""
+    """Return the browsers' owner. Under sudo, that is the invoking user, because root-owned files would make their databases unusable."""
     if os.geteuid() == 0 and int(os.environ.get("SUDO_UID") or 0):
         user = pwd.getpwuid(int(os.environ["SUDO_UID"]))
         return BrowserOwner(Path(user.pw_dir), (user.pw_uid, user.pw_gid))
@@ -69,7 +69,7 @@ def find_browser_owner() -> BrowserOwner:
 
 
 def find_browser_stores(owner: BrowserOwner) -> Iterator[BrowserTrustStore]:
-    """Every database that is there, and the one that an installed Chromium would make at its first start."""
+    """Yield every existing NSS database, and the one that an installed Chromium would create on its first start."""
     found = [
         BrowserTrustStore(name, folder, owner)
         for name, places in _NSS_DB_GLOBS.items()
@@ -92,7 +92,7 @@ class BrowserTrustStore:
             if not (self._directory / _CERT_DB_FILE).exists():
                 self._certutil("-N", "--empty-password")
             there = name in self._installed_names()
-            self._certutil("-A", "-a", "-n", name, "-t", "C,,", given=pem)  # also where somebody trusts it no more
+            self._certutil("-A", "-a", "-n", name, "-t", "C,,", given=pem)  # also restores revoked trust
         except _CommandError as error:
             return self._result(trouble=str(error))
         return self._result(ALREADY_PRESENT if there else ADDED)
@@ -107,7 +107,7 @@ class BrowserTrustStore:
         return self._result(REMOVED if names else NOT_PRESENT)
 
     def _installed_names(self) -> list[str]:
-        """Of the certificates that came from here: the first column of a table."""
+        """Return the names of the certificates that Shoal added, from the first column of `certutil -L`."""
         return [line.split()[0] for line in self._certutil("-L").splitlines() if line.startswith(CERT_NAME_PREFIX)]
 
     def _certutil(self, *words: str, given: str = "") -> str:
@@ -118,7 +118,7 @@ class BrowserTrustStore:
         return self._run("certutil", *words, "-d", f"sql:{self._directory}", given=given)
 
     def _run(self, *words: str, given: str = "") -> str:
-        """In a session of its own, without a terminal: certutil would ask there for the password of a database, and wait."""
+        """Run a command in a new session, without a terminal, so that certutil cannot block on a password prompt."""
         user, group = self._owner.ids or (None, None)
         try:
             done = subprocess.run(
@@ -150,4 +150,4 @@ class BrowserTrustStore:
 
 
 class _CommandError(Exception):
-    """With the sentence for the user."""
+    """A command failed. The message is meant for the user."""

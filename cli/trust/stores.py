@@ -1,7 +1,7 @@
-"""What a store of trusted certificates is, and what was done with one.
+"""Defines the trust store interface and its result type.
 
-A certificate is called by its fingerprint behind PREFIX, in every store. So one that is added again is the same one, and all that
-came from here are found when they are to go, also those of an authority that nobody has any more.
+In every store, a certificate is named CERT_NAME_PREFIX plus its fingerprint. This makes adding idempotent, and lets removal find
+all certificates that Shoal added, even those of a CA that no longer exists.
 """
 
 from __future__ import annotations
@@ -15,7 +15,10 @@ ADDED, ALREADY_PRESENT, REMOVED, NOT_PRESENT = "added", "was there already", "re
 
 
 class TrustResult(NamedTuple):
-    """`trouble`: why nothing could be done, with the next step; "" where all is as wanted."""
+    """Describes the outcome for one store at the path `place`.
+
+    `done` is the status on success. `trouble` is the error message with the next step, or "" on success.
+    """
 
     store: str
     place: str
@@ -24,17 +27,17 @@ class TrustResult(NamedTuple):
 
 
 class TrustStore(Protocol):
-    """Both are idempotent, and raise nothing for what a user can put right."""
+    """Holds trusted CA certificates. Both methods are idempotent, and return user-correctable errors instead of raising them."""
 
     def add(self, pem: str) -> TrustResult: ...
 
     def remove(self) -> TrustResult:
-        """Take away all that `add` ever brought here."""
+        """Remove every certificate that `add` has ever installed."""
         ...
 
 
 def certificate_name(pem: str) -> str:
-    """Raises ValueError."""
+    """Return the name under which a PEM certificate is stored. Raises ValueError."""
     _, begin, rest = pem.partition("-----BEGIN CERTIFICATE-----")
     body, end, _ = rest.partition("-----END CERTIFICATE-----")
     if not begin or not end:

@@ -1,7 +1,7 @@
-"""The system's store, which curl, git and most programs ask: a folder for certificates of one's own, and a command that gathers them.
+"""Manages the system trust store, which curl, git and most other tools use.
 
-The folders are those of the distributions' manuals: update-ca-certificates(8) of Debian, Alpine and SUSE, update-ca-trust(8) of Fedora
-and Arch.
+Certificates are placed in a directory for local CAs, and a command then rebuilds the bundle. The directories come from
+update-ca-certificates(8) for Debian, Alpine and SUSE, and from update-ca-trust(8) for Fedora and Arch.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from cli.trust.stores import (
 )
 
 STORE_NAME = "system"
-_STORE_LAYOUTS = (  # (folder, ending of its files, command)
+_STORE_LAYOUTS = (  # (directory, file extension, update command)
     ("etc/pki/ca-trust/source/anchors", ".pem", "update-ca-trust"),  # Fedora, RHEL
     ("etc/pki/trust/anchors", ".pem", "update-ca-certificates"),  # SUSE
     ("etc/ca-certificates/trust-source/anchors", ".crt", "update-ca-trust"),  # Arch
@@ -33,8 +33,8 @@ _COMMAND_TIMEOUT = 120  # seconds
 
 
 def find_system_store(root: Path = Path("/")) -> SystemTrustStore | None:
-    """None where no known one is installed."""
-    path = f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"  # users other than root often lack the last two
+    """Return the system trust store, or None if no known layout is installed."""
+    path = f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"  # non-root users often lack these two
     for folder, ending, name in _STORE_LAYOUTS:
         if (root / folder).is_dir() and (command := shutil.which(name, path=path)):
             return SystemTrustStore(root / folder, ending, command)
@@ -55,9 +55,8 @@ class SystemTrustStore:
 
     def remove(self) -> TrustResult:
         files = [*self._directory.glob(f"{CERT_NAME_PREFIX}*")]
-        fresh = (
-            ["--fresh"] if self._command.endswith("certificates") else []
-        )  # else its links would stay in /etc/ssl/certs
+        # otherwise stale symlinks remain in /etc/ssl/certs
+        fresh = ["--fresh"] if self._command.endswith("certificates") else []
         return self._apply_change(REMOVED, lambda: _remove_files(files), *fresh) if files else self._result(NOT_PRESENT)
 
     def _apply_change(self, done: str, change: Callable[[], None], *flags: str) -> TrustResult:
@@ -80,7 +79,7 @@ class SystemTrustStore:
 
 def _write_certificate(file: Path, pem: str) -> None:
     file.write_text(pem)
-    file.chmod(0o644)  # whatever root's umask is: every program has to read it
+    file.chmod(0o644)  # must be world-readable, regardless of root's umask
 
 
 def _remove_files(files: list[Path]) -> None:

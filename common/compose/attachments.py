@@ -1,4 +1,4 @@
-"""The networks that a compose service is on → its NetworkAttachmentConfigs."""
+"""Translates the networks of a compose service into NetworkAttachmentConfigs."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from common.compose.values import as_int, as_labels, as_list, as_str, as_str_lis
 from common.notation.macs import parse_mac
 
 Spec = dict[str, Any]
+# the order in which networks are joined has no visible effect
 _KEYS = (
     "aliases",
     "driver_opts",
@@ -20,19 +21,19 @@ _KEYS = (
     "gw_priority",
     "mac_address",
     "priority",
-)  # in which order they are joined tells nobody anything
+)
 INTERFACE_NAME_OPTION = "com.docker.network.endpoint.ifname"
 _ADDRESSES = {"ipv4_address": "IPv4Address", "ipv6_address": "IPv6Address"}
 
 
 def local_network_mode(service: Spec) -> str:
-    """ "host" or "none" where the containers are on no network of the cluster."""
+    """Return "host" or "none" if the service uses that network mode instead of cluster networks, otherwise an empty string."""
     mode = service.get("network_mode")
     return mode if mode in ("host", "none") and not service.get("networks") else ""
 
 
 def translate_attachments(name: str, service: Spec, names: StackContext, where: str) -> list[Spec]:
-    """In the order of the networks' names, so that the file's order makes no new tasks."""
+    """Return the service's attachments, sorted by network so that reordering the file does not replace tasks."""
     mac = _mac(service.get("mac_address"), f"{where}.mac_address")
     if mode := local_network_mode(service):
         if mac:
@@ -54,7 +55,7 @@ def translate_attachments(name: str, service: Spec, names: StackContext, where: 
 
 
 def _primary_network(networks: Mapping[str, Any], where: str) -> str:
-    """The network of the interface that a service's own MAC address is for, as docker compose chooses it."""
+    """Return the network that gets the service-level MAC address, chosen as Docker Compose does."""
     found = {name: check_map(options, f"{where}.{name}").get("priority") for name, options in networks.items()}
     priorities = {name: as_int(value or 0, f"{where}.{name}.priority") for name, value in found.items()}
     return min(priorities, key=lambda name: (-priorities[name], name))
@@ -91,7 +92,7 @@ def _attachment(name: str, network: str, value: Any, names: StackContext, where:
 
 
 def _is_address_usable(entry: Spec, address: str, network: str) -> bool:
-    """Whether the address can be had: one of the stack's own network must lie in a subnet that the file gives it."""
+    """Return whether the static address is usable. On a network that the stack creates, it must be in a subnet declared in the file."""
     import ipaddress
 
     if is_external(entry, f"networks.{network}"):

@@ -1,6 +1,6 @@
-"""What a compose service says of its containers that Docker's services have no place for → fields of our own of the ContainerSpec.
+"""Translates compose keys that Docker services do not support into Shoal's extension fields of the ContainerSpec.
 
-The managers keep them as they are for `docker`, which does not know them (manager/api/docker_clients.py).
+Managers preserve these fields when the `docker` CLI, which does not know them, updates a service (manager/api/docker_clients.py).
 """
 
 from __future__ import annotations
@@ -51,12 +51,12 @@ def _namespace_mode(value: Any, where: str) -> str:
 
 
 def _micros(value: Any, where: str) -> int:
-    """Microseconds, or a duration."""
+    """Parse a number of microseconds or a duration, and return microseconds."""
     return as_int(value, where) if as_str(value, where).isdigit() else as_duration(value, where) // 1000
 
 
 def _pull_policy(value: Any, where: str) -> str:
-    """Where an image is to be had anew from time to time, each task asks the registry."""
+    """Parse a pull policy. Periodic policies become `always`, so each task checks the registry."""
     policy = as_str(value, where)
     if policy.startswith(_PERIODIC_PULL_POLICIES):
         return "always"
@@ -72,7 +72,7 @@ def _hooks(value: Any, where: str) -> list[Spec]:
 
 
 def parse_hook(value: Any, where: str) -> Spec:
-    """A command that runs in a container."""
+    """Parse a command that runs in a container."""
     given = check_keys(value, ("command", *_HOOK_FIELDS, "environment"), where)
     command = as_command(given.get("command"), f"{where}.command")
     if not command:
@@ -131,7 +131,7 @@ KEYS = {*SIMPLE_FIELDS, "blkio_config", "devices", "external_links", "gpus", "li
 
 
 def translate_extensions(service: Spec, where: str) -> Spec:
-    """Raises Fault."""
+    """Return the extension fields that the service sets. Raises ComposeError."""
     devices = parse_each(service.get("devices"), f"{where}.devices", _device)
     found = {
         **map_fields(service, SIMPLE_FIELDS, where),
@@ -182,7 +182,7 @@ def _gpus(value: Any, where: str) -> list[Spec]:
 
 
 def _reserved_devices(deploy: Any, where: str) -> list[Spec]:
-    """deploy.resources.reservations.devices; what lies around it is read elsewhere."""
+    """Parse deploy.resources.reservations.devices. The surrounding keys are parsed in common/compose/resources.py."""
     place = deploy
     for key in ("resources", "reservations", "devices"):
         place, where = place.get(key) if isinstance(place, dict) else None, f"{where}.{key}"

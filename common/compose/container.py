@@ -1,4 +1,4 @@
-"""A compose service → the ContainerSpec of its tasks."""
+"""Translates a compose service into the ContainerSpec of its tasks."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ _HEALTH_FIELDS: dict[str, tuple[str, ValueParser]] = {
 
 
 def container_spec(service: Spec, names: StackContext, where: str) -> Spec:
-    """Secrets and configs are named, without ids. Raises Fault naming the place."""
+    """Build the ContainerSpec. Secrets and configs are referenced by name, without IDs. Raises ComposeError."""
     spec: Spec = {
         "Image": as_str(service.get("image"), f"{where}.image"),
         "Labels": {**as_labels(service.get("labels"), f"{where}.labels"), **names.labels},
@@ -95,7 +95,7 @@ def container_spec(service: Spec, names: StackContext, where: str) -> Spec:
 
 
 def _environment(value: Any, where: str) -> list[str]:
-    """A name that has a value nowhere takes away what the image says of it."""
+    """Return the sorted variables. A name without a value unsets the image's variable."""
     return sorted(name if given is None else f"{name}={given}" for name, given in as_pairs(value, where).items())
 
 
@@ -124,7 +124,7 @@ def _capabilities(service: Spec, where: str) -> Spec:
 
 
 def _file_references(service: Spec, kind: str, names: StackContext, where: str) -> list[Spec]:
-    """References to secrets or configs, each with the file that shows it, in the order of their names."""
+    """Return the service's secret or config references with their target files, sorted by name."""
     section = f"{kind.lower()}s"
     place = f"{where}.{section}"
     found = parse_each(service.get(section), place, lambda value, at: _file_reference(value, kind, names, at))

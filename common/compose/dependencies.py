@@ -1,4 +1,4 @@
-"""depends_on of a compose service → what its tasks wait for."""
+"""Translates `depends_on` of a compose service into the dependencies that its tasks wait for."""
 
 from __future__ import annotations
 
@@ -19,7 +19,11 @@ CONDITIONS = {
 
 
 def translate_dependencies(name: str, value: Any, names: StackContext, where: str) -> list[Spec]:
-    """In the order of the services' names. What can never come about is left out with a note: files worked with it while nobody waited."""
+    """Return the dependencies, sorted by service name.
+
+    Dependencies that can never be met are dropped with a note instead of rejected, because such files work where `depends_on` is
+    ignored.
+    """
     where = f"{where}.depends_on"
     found = []
     for other, options in parse_depends_on(value, where).items():

@@ -1,4 +1,4 @@
-"""The key `develop` of a compose service: what a client does when files change. Managers only check that it makes sense."""
+"""Parses the `develop` key of a compose service, which defines how a client reacts to file changes. Managers only validate it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _KEYS = ("action", "exec", "ignore", "include", "initial_sync", "path", "target"
 
 
 class WatchRule(NamedTuple):
-    """An entry of `watch`, as written. `command`: a hook of the API; `where`: its place in the file."""
+    """Holds one entry of `develop.watch`. `command` is an API hook, and `where` is the entry's path in the file."""
 
     where: str
     path: str
@@ -32,7 +32,7 @@ class WatchRule(NamedTuple):
 
 
 def parse_watch_rules(value: Any, where: str) -> list[WatchRule]:
-    """Raises Fault."""
+    """Parse the `develop` key. Raises ComposeError."""
     return parse_each(check_keys(value, ("watch",), where).get("watch"), f"{where}.watch", _parse_watch_rule)
 
 

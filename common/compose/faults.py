@@ -1,4 +1,4 @@
-"""What is wrong with a compose file, and at which of its keys."""
+"""Reports errors in a compose file together with the path of the offending key."""
 
 from __future__ import annotations
 
@@ -10,14 +10,17 @@ from typing import Any, TypeVar
 from common.errors import InvalidArgument
 
 T = TypeVar("T")
-MAX_ERRORS = 100  # faults that one entry tells at once
-REMOVED_ITEM: Any = object()  # stands in a list where an entry was taken away, so that the others keep their places
+MAX_ERRORS = 100  # reported per entry
+REMOVED_ITEM: Any = object()  # placeholder for a removed list item, so that the others keep their indexes
 _LIST_INDEX = re.compile(r"\[(\d+)\]")
 
 
 class ComposeError(InvalidArgument):
-    """`where` is the key's path, as "services.web.ports[0]"; `at` is a more exact one that the sentence need not name. `instead`: the path
-    that was probably meant."""
+    """Reports an invalid value in a compose file.
+
+    `where` is the key's path, such as `services.web.ports[0]`. `at` is a more precise path that is left out of the message.
+    `instead` is the path that the user probably intended.
+    """
 
     def __init__(self, where: str, sentence: str, at: str = "", instead: str = "") -> None:
         super().__init__(f"{where}: {sentence}" if where else sentence)
@@ -28,9 +31,9 @@ class ComposeError(InvalidArgument):
 def collect_errors(
     entry: dict[str, Any], where: str, translate: Callable[[dict[str, Any]], T]
 ) -> tuple[T | None, list[ComposeError]]:
-    """What `translate` makes of an entry of the file, or all that is wrong with it.
+    """Translate an entry and return the result, or None and all of its errors.
 
-    After each fault it is asked again, without the key that the fault is at.
+    After each error, the offending key is removed and `translate` runs again.
     """
     faults: list[ComposeError] = []
     while len(faults) < MAX_ERRORS:
@@ -49,7 +52,7 @@ def collect_errors(
 
 
 def _is_caused_by(fault: ComposeError, other: ComposeError) -> bool:
-    """Whether there is this fault only because the place of the other one was taken away, or because that was misspelt."""
+    """Return whether `fault` occurs only because the key of `other` was removed or misspelled."""
     return _is_subpath(other.where, fault.where) or fault.where == other.instead
 
 
@@ -58,7 +61,7 @@ def _is_subpath(path: str, outer: str) -> bool:
 
 
 def _remove_at(value: Any, path: str) -> bool:
-    """Take away what is at `path`, ".ports[0]" inside of `value`; False where nothing is."""
+    """Remove the value at a relative path such as `.ports[0]`. Return False if it does not exist."""
     found = first_path_segment(value, path)
     if found is None:
         return False
@@ -74,7 +77,7 @@ def _remove_at(value: Any, path: str) -> bool:
 
 
 def first_path_segment(value: Any, path: str) -> tuple[Any, int] | None:
-    """The key or number that the path begins with, and how long it is there. Keys may have dots themselves."""
+    """Return the first key or index of `path` and the number of characters it spans. Keys may contain dots."""
     if isinstance(value, list):
         match = _LIST_INDEX.match(path)
         return (int(match[1]), match.end()) if match and int(match[1]) < len(value) else None

@@ -1,4 +1,4 @@
-"""x-shoal of a compose file's volume → labels of the mounts that use it (common/volumelabels.py)."""
+"""Translates `x-shoal` of a compose volume into labels on the mounts that use it (common/volumelabels.py)."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _KEYS: dict[str, tuple[str, ValueParser]] = {
 
 
 def translate_volume_options(entry: dict[str, Any], where: str) -> dict[str, str]:
-    """Raises Fault. `where`: the volume's place in the file."""
+    """Return the mount labels for the volume entry at path `where`. Raises ComposeError."""
     place = f"{where}.x-shoal"
     own = check_keys(entry.get("x-shoal"), ("empty", *_KEYS), place)
     found: dict[str, str] = map_fields(own, _KEYS, place)

@@ -1,4 +1,4 @@
-"""What the name of an image means now, as a deploy takes it."""
+"""Pins an image name to its current digest at deploy time."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from typing import Any
 
 
 def pin_from_distribution(described: Mapping[str, Any]) -> dict[str, Any]:
-    """A PinnedImage from the answer of GET /distribution/{name}/json.
+    """Build a PinnedImage from the response of GET /distribution/{name}/json.
 
-    An image for arm does not say for which nodes: they call themselves by their version.
+    The architecture `arm` is left empty, because nodes report a versioned name that would not match it.
     """
     platforms = [
         {"Architecture": "" if p.get("architecture") == "arm" else p.get("architecture", ""), "OS": p.get("os", "")}

@@ -1,4 +1,4 @@
-"""Which keys a map of a compose file may have, and what somebody meant who wrote another one."""
+"""Validates the keys of maps in a compose file and suggests corrections."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from common.compose.faults import ComposeError
 from common.compose.scalars import format_scalar
 from common.meant import closest_match
 
-_MAX_LISTED_KEYS = 10  # keys that a sentence can name
-_CORRECT_PARENTS: Mapping[str, str] = {  # keys that are often written one level too high, with where they belong
+_MAX_LISTED_KEYS = 10
+_CORRECT_PARENTS: Mapping[str, str] = {  # keys that are often misplaced, and their correct parent
     **dict.fromkeys(("args", "context", "dockerfile", "target"), "build"),
     **dict.fromkeys(("mode", "placement", "replicas", "resources", "restart_policy", "update_config"), "deploy"),
     **dict.fromkeys(("constraints", "preferences", "max_replicas_per_node"), "deploy.placement"),
@@ -23,14 +23,14 @@ _COMMON_ABBREVIATIONS = {"env": "environment", "envs": "environment", "cmd": "co
 
 
 def check_map(value: Any, where: str) -> dict[str, Any]:
-    """`value` as a map; null is {}. Raises Fault."""
+    """Return `value` as a map, treating null as empty. Raises ComposeError."""
     if not isinstance(value or {}, dict):
         raise not_a_map_error(value, where)
     return value or {}
 
 
 def not_a_map_error(value: Any, where: str) -> ComposeError:
-    """What to say where something else than a map stands."""
+    """Build the error for a value that should have been a map."""
     if isinstance(value, list):
         return ComposeError(where, "a map is needed, not a list: leave out the dashes")
     key, colon, rest = format_scalar(value).partition(":")
@@ -40,7 +40,7 @@ def not_a_map_error(value: Any, where: str) -> ComposeError:
 
 
 def check_keys(value: Any, known: Collection[str], where: str) -> dict[str, Any]:
-    """`value` as a map of known keys; null is {}. Raises Fault for any other."""
+    """Return `value` as a map, treating null as empty. Raises ComposeError for an unknown key."""
     given = check_map(value, where)
     for key in given:
         if key not in known and not key.startswith("x-"):
@@ -49,7 +49,7 @@ def check_keys(value: Any, known: Collection[str], where: str) -> dict[str, Any]
 
 
 def with_x_aliases(given: Mapping[str, Any], own: Iterable[str]) -> dict[str, Any]:
-    """Keys of our `own` may have x- in front: Docker's tools pass over these, and refuse files with others that they do not know."""
+    """Accept Shoal's `own` keys with an `x-` prefix too. Docker's tools ignore such keys but reject other unknown ones."""
     return {**given, **{key: given[f"x-{key}"] for key in own if f"x-{key}" in given}}
 
 
@@ -71,6 +71,6 @@ def _unknown_key_error(key: str, known: Collection[str], where: str) -> ComposeE
 
 
 def _correct_parent(key: str, known: Collection[str]) -> str:
-    """Where a key belongs that stands too high: "resources.limits", seen from here."""
+    """Return the correct parent of a misplaced key relative to the current map, such as `resources.limits`."""
     place = _CORRECT_PARENTS.get(key, "").split(".")
     return next((".".join(place[depth:]) for depth, name in enumerate(place) if name in known), "")

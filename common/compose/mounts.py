@@ -1,4 +1,4 @@
-"""volumes and tmpfs of a compose service → the API's mounts."""
+"""Translates `volumes` and `tmpfs` of a compose service into API mounts."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def translate_mounts(service: dict[str, Any], names: StackContext, where: str) -
 
 
 def _mount(value: Any, names: StackContext, where: str, checks: bool) -> Mount:
-    """`checks`: an external volume has to be there."""
+    """Translate one mount. With `checks`, an external volume must already exist."""
     mount = _parse_long_syntax(expand_mount(value, where), where)
     if mount["Type"] == "bind" and not mount.get("Source"):
         raise ComposeError(where, "a bind mount needs a source")
@@ -73,7 +73,7 @@ def _mount(value: Any, names: StackContext, where: str, checks: bool) -> Mount:
 
 
 def expand_mount(value: Any, where: str) -> dict[str, Any]:
-    """SOURCE:TARGET[:MODES], or an anonymous volume's TARGET, as the map that says the same."""
+    """Expand SOURCE:TARGET[:MODES], or the TARGET of an anonymous volume, to the long syntax."""
     if isinstance(value, dict):
         return value
     given = as_str(value, where)
@@ -117,7 +117,7 @@ def _parse_long_syntax(value: dict[str, Any], where: str) -> Mount:
 
 
 def _tmpfs(value: str, where: str) -> Mount:
-    """PATH[:size=64m,mode=1777,noexec]."""
+    """Parse PATH[:size=64m,mode=1777,noexec]."""
     path, options = parse_with(split_tmpfs, value, where)
     mount: Mount = {"Type": "tmpfs", "Target": path}
     found: dict[str, Any] = {}
@@ -133,7 +133,7 @@ def _tmpfs(value: str, where: str) -> Mount:
 
 
 def _resolve_named_volume(mount: Mount, names: StackContext, where: str, checks: bool) -> None:
-    """A named volume's full name, labels and driver."""
+    """Set the full name, labels and driver of a named volume on `mount`."""
     name = mount["Source"]
     mount["Source"] = names.resolve_name("volumes", name, where)
     place = f"volumes.{name}"

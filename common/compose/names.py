@@ -1,4 +1,4 @@
-"""Names of a stack's objects in the cluster, and the label that marks them."""
+"""Defines the cluster-wide names of a stack's objects and the labels that mark them."""
 
 from __future__ import annotations
 
@@ -12,29 +12,28 @@ from common.compose.waiting import DependencyGraph
 from common.errors import InvalidArgument
 from common.meant import did_you_mean
 
-COMPOSE_MODE_LABEL = (
-    "shoal.as-project"  # the label of a service that is read, ends and runs again as with docker compose
-)
-VOLUMES_RENEWED_LABEL = "shoal.volumes-renewed"  # the label with its version that had new anonymous volumes last
+COMPOSE_MODE_LABEL = "shoal.as-project"  # marks a service that is parsed, stopped and restarted as in Docker Compose
+VOLUMES_RENEWED_LABEL = "shoal.volumes-renewed"  # holds the service version that last got new anonymous volumes
 SECTIONS = ("services", "networks", "volumes", "secrets", "configs")
-LOCAL_NETWORKS = ("bridge", "host", "none")  # networks that every node has of its own
+LOCAL_NETWORKS = ("bridge", "host", "none")  # networks that exist separately on every node
 STACK_LABEL = "com.docker.stack.namespace"
-IMAGE_LABEL = (
-    "com.docker.stack.image"  # the label with the image as the file names it: what is deployed names its digest
-)
+IMAGE_LABEL = "com.docker.stack.image"  # the image as written in the file; the deployed spec has its digest
 Sections = Mapping[str, Mapping[str, dict[str, Any]]]
 _STACK_NAME = re.compile(r"[a-z0-9][a-z0-9_-]*", re.IGNORECASE)
 
 
 def check_stack_name(name: str) -> str:
-    """The name, where a stack can have it. Raises InvalidArgument."""
+    """Return `name` if it is a valid stack name. Raises InvalidArgument."""
     if not _STACK_NAME.fullmatch(name):
         raise InvalidArgument(f"invalid stack name {name!r}: letters, digits, - and _ after a letter or digit")
     return name
 
 
 class StackContext:
-    """The stack's name, with what the compose file says of its objects: all of `SECTIONS`. `notes`: what was left aside, in sentences."""
+    """Resolves object names during the translation of one stack.
+
+    `compose` has all of `SECTIONS`. `notes` collects messages about ignored settings.
+    """
 
     def __init__(self, stack: str, compose: Sections) -> None:
         self.stack, self.compose = stack, compose
@@ -42,7 +41,7 @@ class StackContext:
         self.dependency_graph = DependencyGraph(compose.get("services", {}))
 
     def resolve_name(self, section: str, name: str, where: str) -> str:
-        """The name in the cluster: STACK_NAME, or its own where it is external or names itself."""
+        """Return an object's name in the cluster: STACK_NAME, unless it is external or sets `name`."""
         entry = self.compose[section].get(name)
         if entry is None:
             if section == "networks" and name == "default":
@@ -62,7 +61,7 @@ class StackContext:
 
 
 def anonymous_volume_pattern(stack: str) -> str:
-    """By which all anonymous volumes of a stack are meant. No volume can be called so."""
+    """Return the pattern that stands for all anonymous volumes of a stack. It is never a valid volume name."""
     return f"{stack}_*"
 
 
@@ -72,7 +71,7 @@ def is_compose_mode(service: Mapping[str, Any]) -> bool:
 
 
 def is_external(entry: dict[str, Any], where: str) -> bool:
-    """Whether the object is there already, and not the stack's own: `external: true`, or the older map with its name."""
+    """Return whether the object exists outside the stack: `external: true`, or the legacy map with a name."""
     value = entry.get("external")
     return True if isinstance(value, dict) else as_bool(value, f"{where}.external")
 

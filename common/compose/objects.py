@@ -1,4 +1,4 @@
-"""Networks, secrets and configs of a stack: what to create before its services."""
+"""Translates the networks, secrets and configs of a stack, which are created before its services."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _FILE_KEYS = ("external", "name", "file", "environment", "content", "labels", "t
 
 
 def managed_networks(names: StackContext) -> list[str]:
-    """Those that services use and that are the stack's own, by their names in the file."""
+    """Return the keys of the non-external networks that services use."""
     used = set[str]()
     for name, service in names.compose["services"].items():
         if local_network_mode(service):
@@ -38,12 +38,12 @@ def managed_networks(names: StackContext) -> list[str]:
             "default"
         }
     known = names.compose["networks"]
-    there = sorted(used & {*known, "default"})  # who names another one is told so at his service
+    there = sorted(used & {*known, "default"})  # undefined networks are reported on their service
     return [name for name in there if not is_external(known.get(name, {}), f"networks.{name}")]
 
 
 def translate_network(name: str, entry: dict[str, Any], names: StackContext) -> Request:
-    """POST /networks/create."""
+    """Build the body of POST /networks/create."""
     where = f"networks.{name}"
     given = check_keys(entry, _NETWORK_KEYS, where)
     driver = as_str(given.get("driver"), f"{where}.driver") or "overlay"
@@ -88,12 +88,12 @@ def _ipam(value: Any, where: str) -> Request:
 
 
 def managed_files(section: str, names: StackContext) -> list[str]:
-    """Secrets or configs that are the stack's own, by their names in the file."""
+    """Return the keys of the non-external secrets or configs."""
     return [name for name, entry in names.compose[section].items() if not is_external(entry, f"{section}.{name}")]
 
 
 def translate_file(section: str, name: str, entry: dict[str, Any], names: StackContext) -> Request:
-    """POST /secrets/create or /configs/create, without the content: it is no part of a project."""
+    """Build the body of POST /secrets/create or /configs/create, without the data, which is not part of a project."""
     where = f"{section}.{name}"
     given = check_keys(entry, (*_FILE_KEYS, *UNSUPPORTED_SECRET_KEYS) if section == "secrets" else _FILE_KEYS, where)
     reject_unsupported(given, UNSUPPORTED_SECRET_KEYS, where)

@@ -1,11 +1,11 @@
-"""Places that a build takes its files from, as compose files write them."""
+"""Classifies the build contexts that a compose file can name."""
 
 from __future__ import annotations
 
-SERVICE_PREFIX = "service:"  # the image of another service
+SERVICE_PREFIX = "service:"  # refers to the image of another service
 _REMOTE_PREFIXES = ("git@", "github.com/")
 
 
 def is_local_context(place: str) -> bool:
-    """Whether it is a folder of this machine, and not an address, an image or a service."""
+    """Return whether the context is a local directory, as opposed to a URL, an image or a service."""
     return "://" not in place and not place.startswith((*_REMOTE_PREFIXES, SERVICE_PREFIX))

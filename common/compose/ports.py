@@ -1,4 +1,4 @@
-"""Published ports of a compose service → PortConfigs of the API."""
+"""Translates the published ports of a compose service into PortConfigs."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _PORT_KEYS = ("target", "published", "protocol", "mode", "host_ip", "policy", "h
 
 
 def translate_ports(value: Any, where: str) -> list[dict[str, Any]]:
-    """One entry: 8080:80, or a map. It is several ports where it names a range."""
+    """Translate one entry, either `8080:80` or a map. A range produces several ports."""
     if not isinstance(value, dict):
         return parse_with(parse_service_ports, value, where)
     given = check_keys(value, (*_PORT_KEYS, "name", "app_protocol"), where)

@@ -1,4 +1,4 @@
-"""A whole project → what the API is asked for, or everything that is wrong with it."""
+"""Translates a whole compose project into API specs and collects all of its errors."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from common.compose.names import SECTIONS, Sections, StackContext
 from common.compose.service import service_spec
 
 Spec = dict[str, Any]
-Specs = dict[str, Spec]  # by their names in the file
+Specs = dict[str, Spec]  # keyed by the name in the file
 
 
 class TranslatedProject(NamedTuple):
-    """`notes`: what was left aside, in sentences. What has `faults` is missing in the other fields."""
+    """Holds the specs of a project. `notes` describes ignored settings. Objects with errors (`faults`) have no spec."""
 
     services: Specs
     networks: Specs
@@ -51,7 +51,7 @@ class _Translator:
     def translate_section(
         self, section: str, wanted: Callable[[], Iterable[str]], translate: Callable[[str, Spec, StackContext], Spec]
     ) -> Specs:
-        """All of a section that are `wanted`, each by `translate`."""
+        """Translate the entries of a section that `wanted` names."""
         try:
             found = {name: self._translate_entry(section, name, translate) for name in wanted()}
         except ComposeError as fault:
@@ -69,6 +69,6 @@ class _Translator:
         return spec
 
     def _record_error(self, fault: ComposeError) -> None:
-        """Several services may stumble over the same network."""
+        """Record an error once, since several services can fail on the same network."""
         if fault.message not in {other.message for other in self.errors}:
             self.errors.append(fault)

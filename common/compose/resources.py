@@ -1,4 +1,4 @@
-"""Limits and reservations: deploy.resources, and the older keys beside it."""
+"""Translates limits and reservations from `deploy.resources` and from the legacy service-level keys."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ KEYS = (*_LEGACY_LIMITS, *_LEGACY_RESERVATIONS, "mem_swappiness", "memswap_limit
 
 
 def translate_resources(value: Any, service: Spec, where: str) -> Spec:
-    """The API's ResourceRequirements. What `deploy` says goes before what stands beside it."""
+    """Build ResourceRequirements. Values under `deploy` override the legacy keys."""
     place = f"{where}.deploy.resources"
     given = check_keys(value, ("limits", "reservations"), place)
     limits = check_keys(given.get("limits"), _LIMITS, f"{place}.limits")
@@ -41,7 +41,7 @@ def translate_resources(value: Any, service: Spec, where: str) -> Spec:
 
 
 def _swap(service: Spec, limits: Spec, where: str) -> Spec:
-    """`memswap_limit` counts memory and swap together; 0 says nothing, -1 sets no limit."""
+    """Translate the swap settings. `memswap_limit` is memory plus swap; 0 means unset and -1 unlimited."""
     found = map_fields(service, {"mem_swappiness": ("MemorySwappiness", as_int)}, where)
     given = as_str(service.get("memswap_limit"), f"{where}.memswap_limit")
     if given in ("", "0"):

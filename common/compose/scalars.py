@@ -1,6 +1,6 @@
-"""Plain scalars of YAML 1.2 as Docker's clients read them: `on`, `no` and 12:30 are texts, 0400 is octal.
+"""Resolves plain YAML 1.2 scalars as Docker's clients do: `on`, `no`, 12:30 and dates are strings.
 
-Two forms of YAML 1.1 stay, as in those clients: 0400 beside 0o400, and 1_000. Dates are texts.
+Like those clients, it also accepts two YAML 1.1 forms: 0400 for 0o400, and 1_000.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ _KEYWORDS: dict[str, Scalar] = {
 _INTEGER = re.compile(r"([-+]?)(?:0[xX]([0-9a-fA-F]+)|0[bB]([01]+)|0[oO]?([0-7]+)|(0|[1-9][0-9]*))")
 _BASES = (16, 2, 8, 10)
 _FLOAT = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?")
-_MAX_NUMBER_LENGTH = 400  # characters of a number; what is longer is a text, and costs no time
+_MAX_NUMBER_LENGTH = 400  # longer scalars are treated as strings, which bounds parsing time
 
 
 def resolve_scalar(text: str) -> Scalar:
-    """What a scalar without quotes and tag stands for."""
+    """Return the value of an unquoted, untagged scalar."""
     if text in _KEYWORDS:
         return _KEYWORDS[text]
     if text[0] not in "+-.0123456789" or len(text) > _MAX_NUMBER_LENGTH:
@@ -38,7 +38,7 @@ def resolve_scalar(text: str) -> Scalar:
 
 
 def format_scalar(value: Scalar) -> str:
-    """A scalar where a text is wanted, written as those clients do: true, 1.1 for 1.10, 1e+06. Null is empty."""
+    """Convert a scalar to a string as Docker's clients do: true, 1.1 for 1.10, 1e+06. Null becomes an empty string."""
     if value is None:
         return ""
     if isinstance(value, bool):
@@ -47,7 +47,7 @@ def format_scalar(value: Scalar) -> str:
 
 
 def _format_float(value: float) -> str:
-    """The shortest digits; an exponent below 0.0001 and from a million on."""
+    """Format with the fewest digits, using an exponent below 0.0001 and from one million up."""
     text = repr(value)
     if value == 0 or 1e-4 <= abs(value) < 1e6 or value in (float("inf"), float("-inf")):
         return text.removesuffix(".0")

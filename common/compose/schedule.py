@@ -1,4 +1,4 @@
-"""`x-shoal: {schedule: …}` of a service: when its job runs."""
+"""Translates `x-shoal.schedule`, the cron schedule of a job."""
 
 from __future__ import annotations
 
@@ -16,6 +16,6 @@ KEYS: dict[str, tuple[str, ValueParser]] = {
 
 
 def translate_schedule(value: Any, where: str) -> dict[str, Any]:
-    """Also from the times alone: "0 3 * * *". {} where there is none."""
+    """Translate a map or a bare cron expression such as `0 3 * * *`. Return {} if there is no schedule."""
     given = {"cron": value} if isinstance(value, str) and value else value
     return map_fields(check_keys(given, KEYS, where), KEYS, where)

@@ -1,4 +1,4 @@
-"""A compose service → the ServiceSpec: its container, and what `deploy` says."""
+"""Translates a compose service, including its `deploy` section, into a ServiceSpec."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ from common.notation.ports import parse_exposed
 from common.notation.rollouts import apply_rollout_defaults, parse_canary_wait
 
 Spec = dict[str, Any]
-PINNED_NODE_KEY = "x-shoal-place"  # {"id": of the node that the service needs, "reason": why}
+PINNED_NODE_KEY = "x-shoal-place"  # {"id": node the service is pinned to, "reason": explanation}
 _DEPLOY_KEYS = (
     *("mode", "replicas", "endpoint_mode", "labels", "placement", "resources"),
     *("restart_policy", "update_config", "rollback_config", "autoscale"),
@@ -94,7 +94,7 @@ _KEYS = {
 
 
 def service_spec(name: str, service: Spec, names: StackContext) -> Spec:
-    """Raises Fault for what is wrong or not supported, with its place."""
+    """Build the ServiceSpec. Raises ComposeError for invalid or unsupported settings."""
     where = f"services.{name}"
     check_keys(service, _KEYS, where)
     reject_unsupported(service, UNSUPPORTED_SERVICE_KEYS, where)
@@ -145,13 +145,17 @@ def service_spec(name: str, service: Spec, names: StackContext) -> Spec:
                 spec["Canary"] = canary
     apply_rollout_defaults(spec)
     _enforce_single_writer(spec, service, names, where)
-    if not service.get("image"):  # last: whoever asks for all faults can do nothing about a key that is not there
+    if not service.get("image"):  # checked last: collect_errors cannot continue past a missing key
         raise ComposeError(where, "image is required", at=f"{where}.image")
     return spec
 
 
 def _enforce_single_writer(spec: Spec, service: Spec, names: StackContext, where: str) -> None:
-    """Two tasks never write to one volume, and with docker compose the new one has the old one's anonymous volumes."""
+    """Restrict start-first updates for services in compose mode.
+
+    A writable named volume is an error, because it must have a single writer. An anonymous volume switches the order to
+    stop-first, because the new task inherits it, as in Docker Compose.
+    """
     mounts = [mount for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts", ()) if mount["Type"] == "volume"]
     anonymous = next((mount["Target"] for mount in mounts if not mount.get("Source")), "")
     for key, field in (("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")):
@@ -170,7 +174,7 @@ def _enforce_single_writer(spec: Spec, service: Spec, names: StackContext, where
 
 
 def _conflicting_volume(spec: Spec, mounts: list[Spec]) -> str:
-    """The volume for which managers would refuse start-first; else ""."""
+    """Return the name of a volume for which managers would reject start-first, or an empty string."""
     found = single_writer_mounts(msgspec.convert(spec["Mode"], ServiceMode), msgspec.convert(mounts, list[Mount]))
     return next((mount.source for mount in found), "")
 
@@ -207,13 +211,13 @@ def _task_template(deploy: Spec, service: Spec, names: StackContext, where: str,
 
 
 def _restart_policy(value: Any, short: Any, where: str, *, awaited: bool) -> Spec:
-    """The policy of `deploy`, or what `restart` says where that has none. One whose end others wait for must be able to end."""
+    """Translate `deploy.restart_policy`, falling back to `restart`. A service whose completion is `awaited` must be allowed to exit."""
     if value is not None:
         place = f"{where}.deploy.restart_policy"
         return map_fields(check_keys(value, _RESTART_FIELDS, place), _RESTART_FIELDS, place)
     if short is None:
         return {"Condition": "on-failure"} if awaited else {}
-    # "no" was written without quotes often enough: it is a text, but false is not.
+    # YAML 1.1 tools turn an unquoted `no` into false.
     policy = parse_with(parse_restart, "no" if short is False else short, f"{where}.restart")
     if policy["Name"] not in _RESTART_CONDITIONS:
         return {"Condition": "none"} if awaited else {}
@@ -222,7 +226,7 @@ def _restart_policy(value: Any, short: Any, where: str, *, awaited: bool) -> Spe
 
 
 def _pin(given: Any) -> Spec:
-    """The node on which folders of the service are, as whoever normalized the file found it."""
+    """Translate the pin that normalization added for the node that holds the service's bind-mounted directories."""
     if not isinstance(given, dict):
         return {}
     return {"Pinned": {"NodeID": given["id"], "Reason": given["reason"]}}

@@ -1,4 +1,4 @@
-"""Whether a task whose health check fails goes on, as with docker compose, or is replaced, as with Swarm. Managers and workers ask here."""
+"""Decides, for managers and workers alike, whether an unhealthy task keeps running (Docker Compose) or is replaced (Swarm)."""
 
 from __future__ import annotations
 
@@ -9,6 +9,6 @@ from common.model.service import CONTINUE, TaskSpec
 
 
 def keeps_running_unhealthy(labels: Mapping[str, str] | None, template: TaskSpec | None) -> bool:
-    """`labels`: the service's."""
+    """Return whether a task keeps running when its health check fails. `labels` are the service's."""
     wish = template.container_spec.on_unhealthy if template and template.container_spec else ""
     return wish == CONTINUE or (not wish and COMPOSE_MODE_LABEL in (labels or ()))

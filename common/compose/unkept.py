@@ -1,4 +1,4 @@
-"""Keys of the compose specification that a cluster cannot keep, each with the reason that the user reads."""
+"""Lists the compose keys that a cluster rejects or ignores, each with the reason shown to the user."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ IGNORED_KEYS: Mapping[str, str] = {
 
 
 def reject_unsupported(given: Mapping[str, Any], reasons: Mapping[str, str], where: str) -> None:
-    """Raises Fault at the first key that cannot be kept."""
+    """Raise ComposeError for the first unsupported key that is set."""
     for key, reason in reasons.items():
         if given.get(key) not in (None, False, [], {}):
             raise ComposeError(f"{where}.{key}" if where else key, f"cannot be kept: {reason}")

@@ -1,6 +1,7 @@
-"""Values that compose files write in more than one way: lists or maps, texts or lists, numbers or texts.
+"""Coerces values that compose files can write in several forms: list or map, string or list, number or string.
 
-What a variable gives is a text, whatever its key wants: so every value is read by what its key means, after the variables are replaced.
+Interpolation always produces strings, so each value is converted afterward to the type that its key requires. All functions raise
+ComposeError with the path `where`.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ _BOOLEANS = {
 
 
 def as_pairs(value: Any, where: str) -> dict[str, str | None]:
-    """{a: 1} or ["a=1"] → {"a": "1"}; a name without a value is None."""
+    """Convert {a: 1} or ["a=1"] to {"a": "1"}. A name without a value maps to None."""
     if isinstance(value, dict):
         return {key: None if item is None else as_str(item, f"{where}.{key}") for key, item in value.items()}
     given = as_list(value, where)
@@ -69,7 +70,7 @@ def as_uint(value: Any, where: str) -> int:
 
 
 def as_file_mode(value: Any, where: str) -> int:
-    """A file mode: 0440 is a number already, "0440" is not."""
+    """Parse a file mode. YAML has already converted an unquoted 0440, but not a quoted one."""
     mode = value if type(value) is int else parse_with(lambda given: parse_int_field("mode", given, 8), value, where)
     return _check_range(mode, where, UINT32)
 
@@ -88,7 +89,7 @@ def as_float(value: Any, where: str) -> float:
 
 
 def as_hosts(value: Any, where: str) -> list[str]:
-    """NAME:ADDRESS of extra_hosts, which may have several addresses: in a list, or with commas between them."""
+    """Return `extra_hosts` as NAME:ADDRESS strings. A host may have a list of addresses, or comma-separated ones."""
     if isinstance(value, dict):
         value = [f"{name}:{ip}" for name, found in value.items() for ip in as_str_list(found, where)]
     split = (_HOST.fullmatch(host) for host in as_str_list(value, where))
@@ -96,7 +97,7 @@ def as_hosts(value: Any, where: str) -> list[str]:
 
 
 def as_command(value: Any, where: str) -> list[str]:
-    """A command: a list, or one text cut as a shell does."""
+    """Return a command given as a list, or as a string that is split like a shell command."""
     if isinstance(value, list):
         return as_str_list(value, where)
     try:
@@ -106,7 +107,7 @@ def as_command(value: Any, where: str) -> list[str]:
 
 
 def as_str_list(value: Any, where: str) -> list[str]:
-    """One text or a list of them."""
+    """Return a list of strings, given one string or a list."""
     if value is None:
         return []
     if not isinstance(value, list):
@@ -120,7 +121,7 @@ def as_str_list(value: Any, where: str) -> list[str]:
 
 
 def as_list(value: Any, where: str) -> list[Any]:
-    """A list; null is an empty one."""
+    """Return a list, treating null as empty."""
     if value is None:
         return []
     if not isinstance(value, list):
@@ -129,13 +130,13 @@ def as_list(value: Any, where: str) -> list[Any]:
 
 
 def parse_each(value: Any, where: str, parse: Callable[[Any, str], T]) -> list[T]:
-    """The entries of a list, each by `parse` with its place."""
+    """Parse each item of a list, passing its path to `parse`."""
     given = enumerate(as_list(value, where))
     return [parse(item, f"{where}[{place}]") for place, item in given if item is not REMOVED_ITEM]
 
 
 def parse_with(parse: Callable[[str], T], value: Any, where: str) -> T:
-    """A value by one of our parsers, its sentence with the place before it."""
+    """Apply a parser from common/notation, converting its ValueError to a ComposeError."""
     given = as_str(value, where)
     try:
         return parse(given)
@@ -156,7 +157,7 @@ def as_cpus(value: Any, where: str) -> int:
 
 
 def map_fields(given: Mapping[str, Any], table: Mapping[str, tuple[str, ValueParser]], where: str) -> dict[str, Any]:
-    """What `table` knows of a map, in the API's words: {"retries": ("Retries", integer)}. Null says nothing."""
+    """Convert the non-null keys that `table` lists to API fields. A table entry looks like {"retries": ("Retries", as_int)}."""
     return {
         name: reader(given[key], f"{where}.{key}")
         for key, (name, reader) in table.items()

@@ -1,4 +1,4 @@
-"""x-shoal.web of a compose service → its web addresses."""
+"""Translates `x-shoal.web` of a compose service into routes."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ _REFERENCE_SECTIONS = {"accounts": "secrets", "certificate": "secrets", "errors"
 
 
 def translate_routes(value: Any, names: StackContext, where: str) -> list[dict[str, Any]]:
-    """One address or a list of them, each a text or a map. Raises Fault."""
+    """Translate one route or a list of them, each a string or a map. Raises ComposeError."""
     if isinstance(value, list):
         return parse_each(value, where, lambda item, at: _translate_route(item, names, at))
     return [] if value is None else [_translate_route(value, names, where)]
@@ -68,7 +68,7 @@ def _translate_route(value: Any, names: StackContext, where: str) -> dict[str, A
 
 
 def _resolve_references(value: Any, section: str, names: StackContext, where: str) -> Any:
-    """Secrets and configs by their names in the cluster."""
+    """Resolve references to secrets or configs to their names in the cluster."""
     if isinstance(value, dict):
         return {str(status): names.resolve_name(section, name, f"{where}.{status}") for status, name in value.items()}
     return names.resolve_name(section, value, where)

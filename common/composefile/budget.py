@@ -1,4 +1,4 @@
-"""How large a project may become while it is read: variables, included files and extended services multiply what stands in the files."""
+"""Bounds the size of a project during loading, since variables, `include` and `extends` can multiply the input."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from common.limits import MAX_COMPOSE_INCLUDES, MAX_EXPANSION, MAX_PROJECT_VALUE
 
 
 class ExpansionBudget:
-    """Of one reading. Each method raises Fault at `where` once there is more than the limit that it names."""
+    """Counts the expansion of one load. Each `add_` method raises ComposeError at `where` once its limit is exceeded."""
 
     def __init__(self) -> None:
         self._string_length = self._total_length = self._values = self._includes = 0
@@ -18,7 +18,7 @@ class ExpansionBudget:
         self._string_length = 0
 
     def add_substitution(self, value: str, where: str) -> str:
-        """What a variable adds to the present text."""
+        """Count a variable's value toward the current string, and return it."""
         self._string_length += len(value)
         if self._string_length > MAX_EXPANSION:
             raise ComposeError(where, f"variables make more than {MAX_EXPANSION >> 20} MiB of this text")
@@ -40,7 +40,7 @@ class ExpansionBudget:
             )
 
     def add_values(self, value: Any, where: str) -> None:
-        """Maps, lists and what is in them."""
+        """Count a value and everything nested in it."""
         self._values += _count_values(value)
         if self._values > MAX_PROJECT_VALUES:
             raise ComposeError(

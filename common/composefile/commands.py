@@ -1,4 +1,4 @@
-"""A command that a compose file writes as one text → its words, as Docker's clients cut it: they are no shells, and differ."""
+"""Splits a command string into arguments as Docker's clients do, which differs from a shell and between the clients."""
 
 from __future__ import annotations
 
@@ -19,8 +19,10 @@ _ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 
 
 def split_command(command: str, where: str, *, as_project: bool) -> list[str]:
-    """`docker compose` ends a command where a shell would begin another one, or write to a file; `docker stack` knows comments.
-    Raises Fault."""
+    """Split a command. Raises ComposeError.
+
+    `docker compose` stops at a shell control operator or redirection, while `docker stack` strips comments.
+    """
     words, word, position = list[str](), None, 0
     while position < len(command):
         token = _TOKENS[as_project].match(command, position)

@@ -1,4 +1,4 @@
-"""What secrets and configs of a compose file hold: a file, a variable, or text of the file itself."""
+"""Reads the data of a compose file's secrets and configs from a file, a variable or inline content."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from common.compose.names import is_external
 from common.compose.values import as_list, as_str
 from common.composefile.load import Compose
 
-Contents = dict[str, dict[str, bytes]]  # of "secrets" and "configs", by name
+Contents = dict[str, dict[str, bytes]]  # "secrets" or "configs" → name → data
 SECTIONS = ("secrets", "configs")
 
 
 def read_contents(compose: Compose, only: Collection[str] = ()) -> Contents:
-    """Of all secrets and configs that are the stack's own. `only`: the services that are deployed, where it is not all. Raises Fault."""
+    """Read all non-external secrets and configs. `only` names the deployed services, if not all are. Raises ComposeError."""
     return {section: _read_section(compose, section, skippable_files(compose, section, only)) for section in SECTIONS}
 
 
@@ -26,7 +26,7 @@ def _read_section(compose: Compose, section: str, left_out: Collection[str]) -> 
 
 
 def skippable_files(compose: Compose, section: str, only: Collection[str] = ()) -> set[str]:
-    """What a project can do without: secrets or configs that are not there, and that none of its services uses."""
+    """Return the secrets or configs that can be skipped in compose mode, because they are missing and no service uses them."""
     if not compose.as_project:
         return set()
     services = compose["services"]
@@ -48,7 +48,7 @@ def _is_missing(given: dict[str, Any], compose: Compose) -> bool:
 
 
 def read_content(compose: Compose, section: str, name: str) -> bytes:
-    """Raises Fault."""
+    """Read the data of one secret or config. Raises ComposeError."""
     given, where = compose[section][name], f"{section}.{name}"
     if given.get("content") is not None:
         return as_str(given["content"], f"{where}.content").encode()

@@ -1,6 +1,7 @@
-"""A YAML file → maps, lists and scalars, with the manners of compose: every text that is a key, no key twice, tags that steer merging.
+"""Parses YAML with compose's rules: keys are always strings, duplicate keys are errors, and tags control merging.
 
-The parser's events are put together here and not by recursion, within limits: a small file can describe a tree that no memory holds.
+The tree is built from parser events without recursion and within limits, because a small file can describe a tree that exhausts
+memory.
 """
 
 from __future__ import annotations
@@ -22,14 +23,14 @@ _STR_TAG, _STANDARD_TAG_PREFIX = "tag:yaml.org,2002:str", "tag:yaml.org,2002:"
 
 
 class Override:
-    """A value under `!override`, which replaces that of the files before instead of being merged; None under `!reset`, which removes it."""
+    """Wraps a value tagged `!override`, which replaces earlier values instead of merging. `!reset` wraps None and removes them."""
 
     def __init__(self, value: Any) -> None:
         self.value = value
 
 
 class YamlSyntaxError(InvalidArgument):
-    """The file is no YAML. `excerpt`: the lines in question, for terminals."""
+    """Reports invalid YAML. `excerpt` holds the offending lines for display in a terminal."""
 
     def __init__(self, message: str, excerpt: str) -> None:
         super().__init__(message)
@@ -37,14 +38,18 @@ class YamlSyntaxError(InvalidArgument):
 
 
 class Document(NamedTuple):
-    """`lines`: of what is in each map and list, by the id of that and by key or number. Those ids hold as long as `content` does."""
+    """Holds a parsed YAML document.
+
+    `lines` maps the id() of each map or list, then a key or index, to a line number. The IDs are valid as long as `content` is
+    alive.
+    """
 
     name: str
     content: dict[str, Any]
     lines: dict[int, dict[str | int, int]]
 
     def find(self, path: str) -> tuple[int, int]:
-        """(characters of `path` that lead somewhere, line of what is there): for "services.web.ports[0]"."""
+        """Resolve as much as possible of a path such as `services.web.ports[0]`. Return the resolved length and the line number."""
         value: Any = self.content
         done = line = 0
         while found := first_path_segment(value, path[done:]):
@@ -56,13 +61,13 @@ class Document(NamedTuple):
         return done, line
 
     def location(self, path: str) -> str:
-        """The line of what is at `path`, as sentences begin: "compose.yaml, line 3"."""
+        """Return the location of `path` as a message prefix, such as `compose.yaml, line 3`."""
         _, line = self.find(path)
         return f"{self.name}, line {line}" if line else self.name
 
 
 def parse_documents(text: str, name: str) -> list[Document]:
-    """The file's documents, mostly one. Raises InvalidArgument with the line."""
+    """Parse all documents in a file. Raises InvalidArgument with the line number."""
     import yaml
 
     loader = getattr(yaml, "CLoader", yaml.Loader)
@@ -87,16 +92,16 @@ def _syntax_error(error: yaml.MarkedYAMLError, text: str, name: str) -> InvalidA
 
 
 class _OpenCollection:
-    """A map or list whose end has not come yet. `key` is the one that waits for its value."""
+    """Holds a map or list that is still being parsed. `key` is the key that awaits its value."""
 
     def __init__(self, value: dict[str, Any] | list[Any], event: Any, before: int) -> None:
         self.value = value
         self.anchor, self.tag, self.line = event.anchor, event.tag, event.start_mark.line + 1
-        self.count_at_start = before  # values counted until here
+        self.count_at_start = before  # values counted before this one
         self.depth = 1
         self.key: str | None = None
-        self.lines: dict[str | int, int] = {}  # of the keys, or of a list's entries
-        self.merged: list[dict[str, Any]] = []  # what `<<` brings along
+        self.lines: dict[str | int, int] = {}  # by key or list index
+        self.merged: list[dict[str, Any]] = []  # maps merged in by `<<`
 
 
 class _Builder:
@@ -127,7 +132,7 @@ class _Builder:
                 self._root, self._anchors = None, {}
 
     def _add_scalar(self, event: Any) -> None:
-        """The text itself is a key; a value is what the text stands for, unless it has quotes."""
+        """Add a scalar. Keys stay strings, and unquoted values are resolved to their type."""
         container = self._stack[-1] if self._stack else None
         if container is not None and isinstance(container.value, dict) and container.key is None:
             self._add_key(container, event)

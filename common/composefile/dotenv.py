@@ -1,4 +1,4 @@
-"""Files of variables as docker compose reads them: `.env`, `env_file`, `label_file`, and those of included files."""
+"""Parses dotenv files as Docker Compose does: `.env`, `env_file`, `label_file`, and those of included projects."""
 
 from __future__ import annotations
 
@@ -30,9 +30,10 @@ def read_dotenv(
     unset: UnsetCallback = ignore_unset,
     budget: ExpansionBudget | None = None,
 ) -> dict[str, str]:
-    """What the files `before` said, and this one: NAME=VALUE a line. Quotes keep spaces and ends of lines, single ones also dollars.
+    """Read a file of NAME=VALUE lines and return its variables merged over `before`. Raises InvalidArgument.
 
-    Variables in values, and a NAME alone, are looked up in `env` first. Raises InvalidArgument.
+    Quotes preserve spaces and newlines, and single quotes also disable interpolation. References and bare names are looked up in
+    `env` first.
     """
     try:
         text = read_text(path)
@@ -50,7 +51,7 @@ def read_dotenv(
 
 
 def _explain_error(line: str) -> str:
-    """What somebody did wrong. The value is not shown: it may be a password."""
+    """Explain what is wrong with a line, without showing the value, which may be a password."""
     name, equals, _ = line.partition("=")
     if not equals or not name.strip():
         return "write NAME=VALUE"

@@ -1,4 +1,4 @@
-"""Folders beside a compose file that its services mount: by their paths, or as the device of a volume."""
+"""Resolves the host directories that services mount, either directly or as the device of a volume."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ Entry = dict[str, Any]
 
 
 def resolve_mounts(name: str, compose: Compose) -> list[Entry]:
-    """`volumes` of a service in the long form, with absolute paths. Raises Fault."""
+    """Return a service's `volumes` in long syntax with absolute paths. Raises ComposeError."""
     where = f"services.{name}.volumes"
     return [_resolve_mount(value, compose, f"{where}[{n}]") for n, value in enumerate(_mount_entries(name, compose))]
 
 
 def resolve_volumes(compose: Compose) -> dict[str, Entry]:
-    """The file's volumes; docker compose also makes the path of a bound device absolute."""
+    """Return the top-level volumes. As in Docker Compose, the path of a bind-mounted device is made absolute."""
     return {
         name: {**entry, "driver_opts": {**options, "device": compose.resolve_path(options["device"])}}
         if (options := _relative_bind_options(name, compose))
@@ -30,7 +30,7 @@ def resolve_volumes(compose: Compose) -> dict[str, Entry]:
 
 
 def first_relative_source(name: str, compose: Compose) -> str:
-    """The first folder that a service names relative to the file, or to its user's home; "" where it does not."""
+    """Return the first directory that the service mounts by a relative or `~` path, or an empty string."""
     return next((folder for folder in _host_directories(name, compose) if folder and not folder.startswith("/")), "")
 
 
@@ -46,7 +46,7 @@ def _host_directories(name: str, compose: Compose) -> Iterator[str]:
 
 
 def _relative_bind_options(name: str, compose: Compose) -> dict[str, str]:
-    """The options of a volume that is a folder, named relative to the file; {} of any other."""
+    """Return the driver options of a volume that bind-mounts a relative directory, or {} for any other volume."""
     entry = compose["volumes"].get(name, {})
     options = as_labels(entry.get("driver_opts"), f"volumes.{name}.driver_opts") if compose.as_project else {}
     relative = options.get("device") and not options["device"].startswith(("/", ":"))
@@ -59,7 +59,7 @@ def _resolve_mount(value: Any, compose: Compose, where: str) -> Entry:
     if given.get("type") != "bind" or not given.get("source"):
         return given
     source = compose.resolve_path(as_str(given["source"], f"{where}.source"))
-    if compose.as_project and not source.endswith(".sock"):  # a socket that is not there is no folder
+    if compose.as_project and not source.endswith(".sock"):  # never create a directory for a missing socket
         bind = check_map(given.get("bind"), f"{where}.bind")
         given = {**given, "bind": {"create_host_path": True, **bind}}
     return {**given, "source": source}

@@ -1,6 +1,6 @@
-"""Variables in compose files: $NAME, ${NAME}, ${NAME:-default}, ${NAME-default}, ${NAME:?message}, ${NAME:+other}, $$.
+"""Interpolates variables: $NAME, ${NAME}, ${NAME:-default}, ${NAME-default}, ${NAME:?message}, ${NAME:+other} and $$.
 
-A default may hold variables itself: ${NAME:-${OTHER:-x}}. Any other dollar is one.
+Defaults can be nested, as in ${NAME:-${OTHER:-x}}. Any other dollar sign is literal.
 """
 
 from __future__ import annotations
@@ -19,13 +19,11 @@ _STRAY_DOLLAR = re.compile(r"(?<!\$)(?:\$\$)*\$(?![$A-Za-z_{])")
 _NAME = re.compile(r"([A-Za-z_]\w*)(:?[-?+])?", re.ASCII)
 _BRACE = re.compile(r"[{}]")
 
-UnsetCallback = Callable[
-    [str, str], None
-]  # hears of a variable without a value, and of the place of the text that names it
+UnsetCallback = Callable[[str, str], None]  # called with the name of an unset variable and the path that uses it
 
 
 def ignore_unset(name: str, place: str) -> None:
-    """Nobody wants to hear of it."""
+    """Do nothing; this is the default UnsetCallback."""
 
 
 def unset_warning(name: str, place: str) -> str:
@@ -41,13 +39,15 @@ def interpolate(
     unset: UnsetCallback = ignore_unset,
     budget: ExpansionBudget | None = None,
 ) -> Any:
-    """`value` with the variables in all its texts replaced. `strict`: a dollar that begins none is refused, as by `docker stack`.
-    Raises Fault."""
+    """Return `value` with variables replaced in all of its strings. Raises ComposeError.
+
+    With `strict`, a stray dollar sign is an error, as in `docker stack`.
+    """
     return _Interpolator(env, strict, unset, budget or ExpansionBudget()).substitute(value, path)
 
 
 def escape_dollars(value: Any) -> Any:
-    """`value` so that interpolate() gives it back."""
+    """Escape `value` so that interpolate() returns the original."""
     if isinstance(value, str):
         return value.replace("$", "$$")
     if isinstance(value, dict):
@@ -118,7 +118,7 @@ class _Interpolator(NamedTuple):
 
 
 def _find_closing_brace(text: str, position: int) -> int:
-    """Where the brace ends that began before `position`, -1 where it does not. Of braces that do not match, the last one ends it."""
+    """Return the index of the brace that closes the one before `position`. If braces are unbalanced, use the last one, or -1."""
     depth = 1
     for match in _BRACE.finditer(text, position):
         depth += 1 if match[0] == "{" else -1

@@ -1,4 +1,4 @@
-"""Reading compose files: as text, as YAML, variables replaced, several of them merged."""
+"""Reads, parses, interpolates and merges compose files."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _TOP_LEVEL_KEYS = {*SECTIONS, *UNSUPPORTED_TOP_KEYS, "version", "name"}
 
 
 class UnsetVariable(NamedTuple):
-    """A variable without a value. `path`: where in the file its text is; `place`: the same for people, "compose.yaml, line 3"."""
+    """Records the use of an unset variable. `path` is the key's path, and `place` is its file and line."""
 
     name: str
     path: str
@@ -38,8 +38,11 @@ class UnsetVariable(NamedTuple):
 
 
 class Compose:
-    """A stack as written: the sections by name, each object a map; `folder` is what relative paths start from. `name`: the project's,
-    where a file has one; `env`: what variables were taken from; `as_project`: see load(); `unset`: variables that were not there."""
+    """Holds merged compose files before normalization.
+
+    `sections` maps each section to its objects by name. `directory` is the base for relative paths, `name` is the project name if
+    there is one, and `env` is the source of variables. See load_compose() for `as_project`.
+    """
 
     def __init__(
         self,
@@ -63,28 +66,28 @@ class Compose:
         self._files = files
 
     def with_services(self, services: dict[str, dict[str, Any]]) -> Compose:
-        """The same with other services."""
+        """Return a copy with the services replaced."""
         found = copy(self)
         found.sections = {**self.sections, "services": services}
         return found
 
     def format_error(self, fault: ComposeError) -> str:
-        """With file and line, and with the variable that is the reason."""
+        """Return the error's message with its file and line, naming the unset variable that caused it, if any."""
         names = [one.name for one in self.unset if one.path == fault.where]
         return _format_error(self._files, fault) + "".join(f": {name} is not set" for name in names[:1])
 
     def location(self, path: str) -> str:
-        """The file and line that say what is at a path: "compose.yaml, line 3"; of several files the last that does."""
+        """Return the file and line that define `path`. If several files do, use the last."""
         return _location(self._files, path)
 
     @property
     def files(self) -> set[str]:
-        """The paths of all that was read, with what the files include and extend."""
+        """Return the paths of all files read, including those referenced by `include` and `extends`."""
         return {os.path.realpath(file.name) for file in self._files}
 
     @property
     def warnings(self) -> list[str]:
-        """What to know of the files, though they can be used: each variable without a value, once."""
+        """Return one warning for each unset variable."""
         first = {one.name: one.place for one in reversed(self.unset)}
         return [unset_warning(name, first[name]) for name in reversed(first)]
 
@@ -92,19 +95,22 @@ class Compose:
         return self.sections[section]
 
     def resolve_path(self, path: str) -> str:
-        """A path of the file, absolute."""
+        """Make a path from the file absolute."""
         return os.path.normpath(os.path.join(self.directory, os.path.expanduser(path)))
 
 
 def load_compose(
     paths: Sequence[str], env: Mapping[str, str] = os.environ, *, variables: bool = True, as_project: bool = False
 ) -> Compose:
-    """Read and merge the files; a later one wins. `as_project`: as `docker compose` reads them, and not as `docker stack deploy` does,
-    where the two differ, and then under the name that COMPOSE_PROJECT_NAME, a file or the folder gives. Raises InvalidArgument."""
-    named: list[Document] = []  # by the files themselves: they stand behind those in which places are looked up
+    """Read and merge the files; later ones take precedence. Raises InvalidArgument.
+
+    With `as_project` (compose mode), follow `docker compose` where it differs from `docker stack deploy`, and take the project
+    name from COMPOSE_PROJECT_NAME, a file or the directory.
+    """
+    named: list[Document] = []  # included and extended files; lower priority for error locations
     unset: list[UnsetVariable] = []
     budget = ExpansionBudget()
-    known: dict[tuple[str, int], tuple[Mapping[str, str], list[dict[str, Any]]]] = {}  # each with what keeps its number
+    known: dict[tuple[str, int], tuple[Mapping[str, str], list[dict[str, Any]]]] = {}  # holds env to keep its id valid
 
     def interpolate_document(file: Document, env: Mapping[str, str]) -> dict[str, Any]:
         with _locate_errors([file]):
@@ -146,14 +152,14 @@ def load_compose(
 
 
 def read_project_name(paths: Sequence[str], env: Mapping[str, str]) -> str:
-    """The name alone, whatever else is wrong with the files. Raises InvalidArgument."""
+    """Return the project name, even if the rest of the files is invalid. Raises InvalidArgument."""
     files = _read_documents(paths)
     with _locate_errors(files):
         return _project_name(files, env, project_directory(paths))
 
 
 def read_service_names(paths: Sequence[str]) -> set[str]:
-    """The names that stand there, whatever else is wrong with the files. Raises InvalidArgument."""
+    """Return the service names, even if the rest of the files is invalid. Raises InvalidArgument."""
     found = [file.content.get("services") for file in _read_documents(paths)]
     return {name for services in found if isinstance(services, dict) for name in services}
 
@@ -168,7 +174,7 @@ def project_directory(paths: Sequence[str]) -> str:
 
 @contextmanager
 def _locate_errors(files: Sequence[Document]) -> Iterator[None]:
-    """Within the block what is wrong is told with its line."""
+    """Convert a ComposeError raised in the block to an InvalidArgument with file and line."""
     try:
         yield
     except ComposeError as fault:
@@ -186,12 +192,12 @@ def _location(files: Sequence[Document], path: str) -> str:
 
 
 def sanitize_project_name(name: str) -> str:
-    """A folder's name as a project's."""
+    """Convert a directory name to a valid project name."""
     return re.sub(r"[^a-z0-9_-]", "", name.lower()).lstrip("_-")
 
 
 def _project_name(files: Sequence[Document], env: Mapping[str, str], folder: str) -> str:
-    """By the environment, a file or the folder, in this order."""
+    """Return the project name from the environment, a file or the directory, in that order."""
     if given := env.get("COMPOSE_PROJECT_NAME"):
         return given
     merged: dict[str, Any] = {}

@@ -1,7 +1,7 @@
-"""Several compose files as one, by the rules of the compose specification (its chapter "Merge").
+"""Merges compose files according to the "Merge" chapter of the compose specification.
 
-Maps are merged and lists joined. What can be written as a map or as a list is one form first, so that the two meet. A few lists are maps
-in truth, whose entries are known by a name, a target or a published port: the later file's entry replaces the earlier one.
+Maps are merged and lists are concatenated. Values that can be a map or a list are first converted to one form. Some lists act as
+maps keyed by name, target or published port, so a later entry replaces an earlier one with the same key.
 """
 
 from __future__ import annotations
@@ -21,7 +21,10 @@ _REPLACED_KEYS = {"command", "entrypoint", "healthcheck.test", "ulimits.*"}
 
 
 def merge(base: Mapping[str, Any], over: Mapping[str, Any], path: Path = ()) -> dict[str, Any]:
-    """`over` goes before `base`; `path` is where both stand. Null leaves what is there, but a variable then comes from the shell."""
+    """Merge `over` into `base`, both located at `path`.
+
+    Null keeps the existing value, except under `environment`, where it means that the variable comes from the shell.
+    """
     result = dict(base)
     for key, value in over.items():
         if isinstance(value, Override):
@@ -33,7 +36,7 @@ def merge(base: Mapping[str, Any], over: Mapping[str, Any], path: Path = ()) -> 
 
 
 def deduplicate_entries(service: Mapping[str, Any], where: str) -> dict[str, Any]:
-    """Of entries for one place in a container, the last one goes before the others; equal ports count once. Raises Fault."""
+    """Remove duplicate ports, and keep only the last entry for each target in the container. Raises ComposeError."""
     found = dict(service)
     for key, known_by in _DEDUP_IDENTITIES.items():
         if isinstance(given := service.get(key), list):
@@ -42,7 +45,7 @@ def deduplicate_entries(service: Mapping[str, Any], where: str) -> dict[str, Any
 
 
 def _strip_overrides(value: Any) -> Any:
-    """Without the marks of values that stand for themselves, and without what !reset removes."""
+    """Unwrap `!override` values and drop `!reset` ones, recursively."""
     if isinstance(value, Override):
         return _strip_overrides(value.value)
     if isinstance(value, dict):
@@ -65,7 +68,7 @@ def _merge_value(old: Any, new: Any, path: Path) -> Any:
 
 
 def _rule_key(path: Path) -> str:
-    """What stands at a path: of a service without its name, "deploy.labels"; of other objects their last word."""
+    """Return the key that selects the merge rule: the path within a service, such as `deploy.labels`, or else the last segment."""
     inside = path[2:] if path[0] == "services" else path[-1:]
     return f"{inside[0]}.*" if inside[:1] == ("ulimits",) and len(inside) == 2 else ".".join(inside)
 
@@ -106,7 +109,7 @@ def _normalize_hosts(value: Any, where: str) -> list[str]:
 
 
 def _port_identity(value: Any) -> set[Hashable]:
-    """By the published port, or by the target where any port will do."""
+    """Identify a port entry by its published port, or by its target if that is assigned dynamically."""
     try:
         found = translate_ports(value, "")
     except ComposeError:
@@ -115,7 +118,7 @@ def _port_identity(value: Any) -> set[Hashable]:
 
 
 def _target_identity(value: Any) -> set[Hashable]:
-    """Where a volume or device shows: the second part of the short form, or its only one."""
+    """Identify a volume or device by its target: the second part of the short syntax, or the only part."""
     if isinstance(value, dict):
         return {str(value.get("target")).rstrip("/")}
     parts = str(value).split(":")
@@ -123,7 +126,7 @@ def _target_identity(value: Any) -> set[Hashable]:
 
 
 def _file_identity(value: Any, folder: str) -> set[Hashable]:
-    """Where a secret or config shows: below `folder`, unless it says another place."""
+    """Identify a secret or config by its target path, which defaults to a file in `folder`."""
     given = value if isinstance(value, dict) else {"source": value}
     return {join(folder, str(given.get("target") or given.get("source")))}
 

@@ -1,6 +1,6 @@
-"""A compose file as written → the project that a manager can take anywhere: files read, paths absolute, variables looked up.
+"""Makes a loaded project independent of the client machine: reads referenced files, makes paths absolute and resolves variables.
 
-What secrets and configs hold stands beside the project, never in it.
+The data of secrets and configs is sent separately and is never part of the project.
 """
 
 from __future__ import annotations
@@ -25,20 +25,20 @@ Entry = dict[str, Any]
 
 
 class LocalNode(NamedTuple):
-    """The node on whose machine the file is."""
+    """Identifies the node that the compose file is on."""
 
     id: str
     name: str
 
 
 def normalize_project(compose: Compose, here: LocalNode | None = None) -> Sections:
-    """`here`: holds services there whose folders are named relative to the file. Raises Fault."""
+    """Return the normalized project. Services that mount relative paths are pinned to the node `here`. Raises ComposeError."""
     services = {name: _normalize_service(name, compose, here) for name in compose["services"]}
     return {**compose.sections, **_needed_files(compose), "volumes": resolve_volumes(compose), "services": services}
 
 
 def legacy_services(compose: Compose, project: Sections, here: LocalNode | None = None) -> dict[str, Entry]:
-    """Services of a project that earlier releases read otherwise than `project` has them, as they did; without those that they refused."""
+    """Return the services that earlier releases normalized differently from `project`, in that form. Omit those they rejected."""
     stack, found = copy(compose), dict[str, Entry]()
     stack.as_project = False
     for name, service in project["services"].items():
@@ -50,7 +50,7 @@ def legacy_services(compose: Compose, project: Sections, here: LocalNode | None 
 
 
 def apply_profiles(compose: Compose, profiles: str) -> tuple[Compose, list[str]]:
-    """Without the services that no profile wants ("a, b", or "*" for all), and the names of those."""
+    """Remove the services that `profiles` ("a, b", or "*" for all) does not enable. Return the result and the removed names."""
     given = [profile.strip() for profile in profiles.split(",")]
     wanted = {
         name: as_str_list(service.get("profiles"), f"services.{name}.profiles")
@@ -67,7 +67,7 @@ def apply_profiles(compose: Compose, profiles: str) -> tuple[Compose, list[str]]
 
 
 def _drop_dependencies(service: Entry, left_out: list[str]) -> Entry:
-    """`service`, which waits for none of the services that are not deployed."""
+    """Return `service` without its dependencies on services that are not deployed."""
     needs = service.get("depends_on")
     if isinstance(needs, list):
         return {**service, "depends_on": [name for name in needs if name not in left_out]}
@@ -91,7 +91,7 @@ def _normalize_service(name: str, compose: Compose, here: LocalNode | None) -> E
 
 
 def _normalize_base(name: str, compose: Compose, here: LocalNode | None) -> Entry:
-    """What earlier releases read of a stack's services, all of it."""
+    """Apply the normalization steps that earlier releases also performed."""
     service, where = compose["services"][name], f"services.{name}"
     found = {key: value for key, value in service.items() if key not in ("env_file", "label_file")}
     if service.get("environment") or service.get("env_file"):
@@ -108,7 +108,7 @@ def _normalize_base(name: str, compose: Compose, here: LocalNode | None) -> Entr
 
 
 def _normalize_commands(entry: Entry, compose: Compose, where: str) -> Entry:
-    """A service, or a command of its own around a start or a stop."""
+    """Normalize the commands of a service or of one of its lifecycle hooks."""
     found = dict(entry)
     for key in ("command", "entrypoint"):
         if isinstance(given := entry.get(key), str):
@@ -123,7 +123,7 @@ def _normalize_commands(entry: Entry, compose: Compose, where: str) -> Entry:
 
 
 def _normalize_command(given: str, compose: Compose, where: str) -> str | list[str]:
-    """As written, where the managers cut it as Docker's clients do."""
+    """Keep the string if managers would split it as Docker's clients do. Otherwise, return the arguments."""
     found = split_command(given, where, as_project=compose.as_project)
     with suppress(ComposeError):
         if as_command(given, where) == found:

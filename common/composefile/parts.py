@@ -1,6 +1,6 @@
-"""What a compose file takes from others: services that it extends, and whole files that it includes.
+"""Resolves `extends` and `include` in compose files.
 
-Paths of another file are relative to that one. What comes from there is written as if it stood in the first file.
+Paths in another file are relative to that file, so they are rebased onto the file that references it.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from common.composefile.merge import merge
 from common.limits import MAX_COMPOSE_DEPTH
 from common.meant import did_you_mean
 
-_MAX_EXTENDS_CHAIN = 500  # what Python's stack has room for
+_MAX_EXTENDS_CHAIN = 500  # keeps recursion within Python's stack
 Content = dict[str, Any]
-DocumentReader = Callable[[str, Mapping[str, str]], list[Content]]  # a file's documents, with their variables replaced
+DocumentReader = Callable[[str, Mapping[str, str]], list[Content]]  # returns a file's interpolated documents
 
 
 class IncludeResolver:
-    """`folder`: what the paths of the first file are relative to."""
+    """Resolves the references of one file. `folder` is the base for its relative paths."""
 
     def __init__(
         self,
@@ -39,7 +39,7 @@ class IncludeResolver:
         self._read, self._env, self._directory, self._budget, self._file_chain = read, env, folder, budget, way
 
     def resolve(self, content: Content) -> Content:
-        """One document with all that it names. Raises Fault, and what reading raises."""
+        """Return the document with `extends` and `include` resolved. Raises ComposeError, and any error from reading a file."""
         services = content.get("services")
         if isinstance(services, dict):
             known: Content = {}
@@ -83,8 +83,7 @@ class IncludeResolver:
     def _resolve_extends(
         self, name: str, service: Any, services: Content, known: Content, way: tuple[str, ...] = ()
     ) -> Any:
-        """The service over the one that it extends. Services of the same document stand by their names in `way`, and in `known` as they
-        are extended."""
+        """Merge a service over the one it extends. `way` is the chain of services in this document so far, and `known` caches results."""
         if not isinstance(service, dict) or service.get("extends") is None:
             return service
         if name in known:
@@ -121,7 +120,7 @@ class IncludeResolver:
 
 
 def _merge_include(content: Content, part: Content, where: str) -> Content:
-    """What is in both was meant twice."""
+    """Add an included project. An object that both define must be identical."""
     joined = dict(content)
     for section in SECTIONS:
         own, more = content.get(section) or {}, part.get(section) or {}
@@ -142,7 +141,7 @@ def _rebase_project(content: Content, folder: str) -> Content:
 
 
 def _rebase_service(service: Any, folder: str) -> Any:
-    """The service with its relative paths as they are from where `folder` is relative to."""
+    """Return the service with `folder` prepended to its relative paths."""
     if not isinstance(service, dict):
         return service
     found = _rebase_keys(service, ("env_file", "label_file"), folder)
@@ -172,7 +171,7 @@ def _rebase_keys(entry: Any, keys: tuple[str, ...], folder: str) -> Any:
 
 
 def _rebase_paths(value: Any, folder: str) -> Any:
-    """A path, a list of them, or maps with `path`."""
+    """Rebase a path, a list of paths, or maps with a `path` key."""
     if isinstance(value, list):
         return [_rebase_paths(item, folder) for item in value]
     return (

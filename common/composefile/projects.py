@@ -1,4 +1,4 @@
-"""What `docker compose` makes of a service, and `docker stack deploy` does not."""
+"""Applies the service semantics of `docker compose` that differ from `docker stack deploy`."""
 
 from __future__ import annotations
 
@@ -17,17 +17,18 @@ from common.composefile.merge import deduplicate_entries
 from common.meant import did_you_mean
 
 Entry = dict[str, Any]
+# container policy → task condition
 _RESTART_CONDITIONS = {
     "always": "any",
     "unless-stopped": "any",
     "no": "none",
     "false": "none",
-}  # of containers → of tasks
+}
 _LINK_DEPENDENCY = {"condition": "service_started", "restart": True}
 
 
 def apply_compose_mode(service: Entry, compose: Compose, where: str) -> Entry:
-    """`service` as docker compose has it. Raises Fault."""
+    """Return `service` as Docker Compose interprets it. Raises ComposeError."""
     if "." in (name := where.partition(".")[2]):
         raise ComposeError(
             where,
@@ -47,31 +48,31 @@ def apply_compose_mode(service: Entry, compose: Compose, where: str) -> Entry:
     if service.get("links"):
         found["depends_on"] = _dependencies_with_links(service, compose, where)
     if service.get("entrypoint") in ("", []) and service.get("command"):
-        found["entrypoint"] = [""]  # takes the image's away; an empty list leaves that to a service
+        found["entrypoint"] = [""]  # clears the image's entrypoint; an empty list would keep it
     return found
 
 
 def _preserve_executable(entry: Any, section: str, compose: Compose, where: str) -> Any:
-    """A secret or config that is a program on the disk is one in the container, unless the service says its mode."""
+    """Make a secret or config executable in the container if its source file is, unless the service sets a mode."""
     given = entry if isinstance(entry, dict) else {"source": entry}
     known = compose[section].get(as_str(given.get("source"), where))
     path = known.get("file") if isinstance(known, dict) else None
     if given.get("mode") is not None or not isinstance(path, str):
         return entry
-    with suppress(OSError):  # who reads the file says what is wrong with it
+    with suppress(OSError):  # reported later, when the file is read
         if os.stat(compose.resolve_path(path)).st_mode & 0o111:
             return {**given, "mode": 0o555}
     return entry
 
 
 def with_compose_label(service: Entry, where: str) -> Entry:
-    """`deploy` of a service with the label of those that are read like this."""
+    """Return the service's `deploy` section with the compose mode label added."""
     deploy = check_map(service.get("deploy"), where)
     return {**deploy, "labels": {**as_labels(deploy.get("labels"), f"{where}.labels"), COMPOSE_MODE_LABEL: "true"}}
 
 
 def check_dependencies(service: Entry, services: Mapping[str, Entry], where: str) -> None:
-    """Raises Fault where the service waits for one, or has a link to one, that the file does not have."""
+    """Raise ComposeError if the service requires or links to a service that is not defined."""
     links = [link.partition(":")[0] for link in as_str_list(service.get("links"), f"{where}.links")]
     awaited = parse_depends_on(service.get("depends_on"), f"{where}.depends_on")
     required = [name for name, given in awaited.items() if _is_required(given, f"{where}.depends_on.{name}")]
@@ -87,14 +88,14 @@ def _is_required(options: Any, where: str) -> bool:
 
 
 def _dependencies_with_links(service: Entry, compose: Compose, where: str) -> Entry:
-    """A link means waiting, too."""
+    """Return `depends_on` plus the dependencies that `links` implies."""
     links = (link.partition(":")[0] for link in as_str_list(service["links"], f"{where}.links"))
     own = parse_depends_on(service.get("depends_on"), f"{where}.depends_on")
     return {**{name: _LINK_DEPENDENCY for name in links if name in compose["services"]}, **own}
 
 
 def _deploy_with_restart_policy(service: Entry, where: str) -> Entry:
-    """With the restart policy written out that docker compose takes: never again, unless the file says otherwise."""
+    """Return `deploy` with an explicit restart policy. Docker Compose does not restart containers by default."""
     deploy = with_compose_label(service, where)
     policy, short = deploy.get("restart_policy"), service.get("restart")
     if isinstance(policy, dict):

@@ -1,4 +1,4 @@
-"""Environment variables and labels of a service, with those that stand in files of their own."""
+"""Combines a service's environment variables and labels with those from `env_file` and `label_file`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,11 @@ Entry = dict[str, Any]
 
 
 def resolve_environment(service: Entry, compose: Compose, where: str) -> dict[str, str | None]:
-    """A name without a value takes that of the project's variables; one that has none there either stays, and takes away the image's."""
+    """Return the service's environment.
+
+    A name without a value is looked up in the project's variables. If it is not set there, it maps to None, which unsets the
+    image's variable.
+    """
     own, found = as_pairs(service.get("environment"), f"{where}.environment"), dict[str, str]()
     known = {**{name: value for name, value in own.items() if value is not None}, **compose.env}
     files = [*_env_files(service.get("env_file"), compose, f"{where}.env_file")]
@@ -38,7 +42,7 @@ def resolve_environment(service: Entry, compose: Compose, where: str) -> dict[st
 
 
 def _env_files(value: Any, compose: Compose, where: str) -> Iterator[tuple[str, bool]]:
-    """(path, whether it is read as it stands) of those that are there, or have to be."""
+    """Yield the path of each file that exists or is required, and whether to read it in raw format."""
     for item in value if isinstance(value, list) else [value] if value else []:
         given = check_keys(item if isinstance(item, dict) else {"path": item}, ("path", "required", "format"), where)
         if (form := as_str(given.get("format"), where)) not in ("", "raw"):

@@ -1,6 +1,6 @@
-"""What somebody did wrong where a file is no YAML: the parser says what it expected, people want to know what they typed.
+"""Explains YAML syntax errors in terms of the likely typo instead of what the parser expected.
 
-A guess by the lines around the place; where there is none, the parser's own words stand.
+The explanation is guessed from the surrounding lines. If no guess applies, the parser's message is used.
 """
 
 from __future__ import annotations
@@ -11,22 +11,22 @@ from typing import TYPE_CHECKING, NamedTuple
 if TYPE_CHECKING:
     import yaml
 
-_MAX_EXCERPT_WIDTH = 72  # characters of a line that is shown
-_KEY = re.compile(r"""\s*(?:- +)*[\w."'/-]+:(?=\s|$)""")  # what begins a line of a map
+_MAX_EXCERPT_WIDTH = 72  # characters shown per line
+_KEY = re.compile(r"""\s*(?:- +)*[\w."'/-]+:(?=\s|$)""")  # the start of a map entry
 _NO_SPACE_AFTER_COLON = re.compile(r"\s*(?:- +)?([A-Za-z_][\w-]*):(?!//)(\S.*)")
 _QUOTED = re.compile(r"""(?:.*?[:-])?\s+(?P<quote>["'])""")
 _RESERVED = re.compile(r"\s*(?:- +)*(?:[\w.-]+: +)?([@`%*&!|>])")
 
 
 class YamlHint(NamedTuple):
-    """`line` counts from 1."""
+    """Explains a syntax error. `line` is 1-based."""
 
     line: int
     sentence: str
 
 
 def explain_yaml_error(text: str, error: yaml.MarkedYAMLError) -> YamlHint | None:
-    """None where the parser does not even say a place."""
+    """Guess the cause of a parser error. Return None if the error has no position."""
     mark = error.problem_mark or error.context_mark
     if mark is None:
         return None
@@ -49,7 +49,7 @@ def explain_yaml_error(text: str, error: yaml.MarkedYAMLError) -> YamlHint | Non
 
 
 def format_excerpt(text: str, line: int) -> str:
-    """The line and the one before it, as they are shown below a sentence."""
+    """Format the line and the one before it for display below an error message."""
     lines = text.split("\n")
     shown = [(number, lines[number - 1]) for number in (line - 1, line) if 0 < number <= len(lines)]
     return "\n".join(f"{number:>5} | {found[:_MAX_EXCERPT_WIDTH]}".rstrip() for number, found in shown if found.strip())
@@ -60,12 +60,12 @@ class _ErrorPosition:
         self.lines, self.number, self.column = lines, number, column
         self.line = lines[number]
         above = (n for n in range(number - 1, -1, -1) if lines[n].strip() and not lines[n].lstrip().startswith("#"))
-        self.previous_number = next(above, -1)  # the number of the last line before that says something
+        self.previous_number = next(above, -1)  # index of the last line above that is not blank or a comment
         self.previous_line = lines[self.previous_number] if self.previous_number >= 0 else ""
 
 
 def _detect_bad_character(at: _ErrorPosition, problem: str, begun: int) -> YamlHint | None:
-    """Characters that look like others."""
+    """Detect tabs, no-break spaces, Markdown fences and unknown escapes."""
     if "\t" in at.line[: _indentation(at.line)]:
         return YamlHint(at.number + 1, "indent with spaces, not with tabs")
     for number in (at.previous_number, at.number):
@@ -88,7 +88,7 @@ def _detect_merge_conflict(at: _ErrorPosition, problem: str, begun: int) -> Yaml
 
 
 def _detect_bad_quote(at: _ErrorPosition, problem: str, begun: int) -> YamlHint | None:
-    """One that is not closed takes the lines below along, up to the next one."""
+    """Detect quoting errors. An unclosed quote swallows the following lines up to the next quote."""
     if "quoted scalar" in problem:
         return YamlHint(begun, "the quote is not closed")
     for number in range(at.number - 1, -1, -1):
@@ -117,7 +117,7 @@ def _detect_reserved_character(at: _ErrorPosition, problem: str, begun: int) -> 
 
 
 def _detect_bad_indent(at: _ErrorPosition, problem: str, begun: int) -> YamlHint | None:
-    """Deeper than a line that has its value already, or between two levels."""
+    """Detect a line that is indented under a key that already has a value, or between two levels."""
     own, above = _indentation(at.line), _indentation(at.previous_line)
     if (
         own > above
@@ -162,7 +162,7 @@ def _with_colon(at: _ErrorPosition) -> str:
 
 
 def _detect_mixed_list(at: _ErrorPosition, problem: str, begun: int) -> YamlHint | None:
-    """Lines of a list among those of a map, or the other way round."""
+    """Detect list items mixed with map entries."""
     if at.line.lstrip().startswith("- ") != at.previous_line.lstrip().startswith("- "):
         return YamlHint(
             at.number + 1, f"either all lines begin with a dash, or none: line {at.previous_number + 1} is different"

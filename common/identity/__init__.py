@@ -1,7 +1,7 @@
-"""Who a node is: its id, its place in a cluster, its certificate and keys; and TLS by them.
+"""Manages a node's identity (ID, cluster, role, certificate and keys) and the mutual TLS built on it.
 
-Managers and workers share it. What follows from it on the machine is worker/membership's, issuing is manager/ca's work.
-`cryptography` is imported only by what needs it: a node alone never does.
+Managers and workers share this package. worker/membership acts on identity changes, and manager/ca issues certificates.
+`cryptography` is imported lazily, so a standalone node never loads it.
 """
 
 from common.identity.file import IdentityFile

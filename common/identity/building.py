@@ -1,4 +1,4 @@
-"""What roots' and nodes' certificates have in common: how one is built and signed, and PEM texts read. X.509 by `cryptography`."""
+"""Builds, signs and loads X.509 certificates for CAs and nodes, using `cryptography`."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def certificate_builder(
     key_id: x509.SubjectKeyIdentifier | None = None,
     path_length: int | None = None,
 ) -> x509.CertificateBuilder:
-    """A certificate of `subject` by `issuer`, or by itself; of an authority where `path_length` is given."""
+    """Return a builder for a certificate that is self-signed unless `issuer` is given. Passing `path_length` makes it a CA certificate."""
     own = key_id or x509.SubjectKeyIdentifier.from_public_key(public)
     above = subject_key_id(issuer) if issuer else own
     authority = path_length is not None
@@ -56,7 +56,7 @@ def subject_key_id(found: x509.Certificate) -> x509.SubjectKeyIdentifier:
 
 
 def _key_usage(*, authority: bool) -> x509.KeyUsage:
-    """A root signs certificates, a node handshakes."""
+    """Return the key usage: certificate signing for a CA, and handshake signatures for a node."""
     return x509.KeyUsage(
         digital_signature=not authority,
         content_commitment=False,
@@ -71,7 +71,7 @@ def _key_usage(*, authority: bool) -> x509.KeyUsage:
 
 
 def sign_certificate(builder: x509.CertificateBuilder, key: PrivateKey) -> str:
-    """As PEM."""
+    """Sign the certificate and return it as PEM."""
     algorithm = None if isinstance(key, ed25519.Ed25519PrivateKey) else hashes.SHA256()
     return certificate_to_pem(builder.sign(key, algorithm))
 
@@ -81,7 +81,7 @@ def certificate_to_pem(found: x509.Certificate) -> str:
 
 
 def is_issued_by(found: x509.Certificate, by: x509.Certificate) -> bool:
-    """Whether the authority `by` signed it."""
+    """Return whether `by` is a CA and signed `found`."""
     try:
         found.verify_directly_issued_by(by)
     except (InvalidSignature, ValueError, TypeError):
@@ -97,12 +97,12 @@ def is_ca(found: x509.Certificate) -> bool:
 
 
 def load_certificate(text: str) -> x509.Certificate:
-    """The first one in `text`. Raises InvalidArgument."""
+    """Load the first certificate in PEM text. Raises InvalidArgument."""
     return load_certificates(text)[0]
 
 
 def load_certificates(text: str) -> list[x509.Certificate]:
-    """At least one. Raises InvalidArgument."""
+    """Load all certificates in PEM text. Raises InvalidArgument if there are none."""
     try:
         return x509.load_pem_x509_certificates(text.encode())
     except ValueError:
@@ -110,7 +110,7 @@ def load_certificates(text: str) -> list[x509.Certificate]:
 
 
 def load_private_key(text: str) -> PrivateKey:
-    """Raises InvalidArgument."""
+    """Load an unencrypted PEM private key. Raises InvalidArgument."""
     try:
         key = serialization.load_pem_private_key(text.encode(), None)
     except (ValueError, TypeError):
@@ -121,7 +121,7 @@ def load_private_key(text: str) -> PrivateKey:
 
 
 def load_chain_and_key(text: str) -> tuple[list[x509.Certificate], PrivateKey]:
-    """A chain, and the key of its first certificate, in any order. Raises InvalidArgument, also where they do not belong together."""
+    """Load a chain and the key of its first certificate, in either order. Raises InvalidArgument if they are invalid or do not match."""
     chain, key = load_certificates(text), load_private_key("".join(_PRIVATE_KEY_PEM.findall(text)[:1]))
     if key.public_key() != chain[0].public_key():
         raise InvalidArgument("invalid certificate: the key belongs to another one")
@@ -129,7 +129,7 @@ def load_chain_and_key(text: str) -> tuple[list[x509.Certificate], PrivateKey]:
 
 
 def public_key(found: x509.Certificate) -> PublicKey:
-    """Raises InvalidArgument where it is of a kind that nobody here signs by."""
+    """Return the certificate's public key. Raises InvalidArgument for an unsupported key type."""
     key = found.public_key()
     if not isinstance(key, PublicKey):
         raise InvalidArgument("invalid certificate: ECDSA, RSA and Ed25519 keys can be used")

@@ -1,7 +1,7 @@
-"""The few facts of an X.509 certificate that a node needs of its own: who issued it, and until when it is good.
+"""Reads the names, public key and validity period of an X.509 certificate.
 
-A reader of their DER (RFC 5280, 4.1), so that no daemon loads a cryptographic library for it. It checks nothing: what it is
-given was verified by TLS, or is this node's own.
+It parses DER directly (RFC 5280, 4.1), so that daemons need not load a cryptography library. It verifies nothing: the input must
+be the node's own certificate or already verified by TLS.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ import msgspec
 
 from common.errors import InvalidArgument
 
-BACKDATE_SECONDS = 3600.0  # seconds that a certificate begins before it was issued: clocks differ
+BACKDATE_SECONDS = 3600.0  # notBefore precedes the time of issue, to allow for clock skew
 _PEM = re.compile(r"-----BEGIN CERTIFICATE-----(.+?)-----END CERTIFICATE-----", re.DOTALL)
 _VERSION_TAG, _UTC_TIME, _BMP_STRING = 0xA0, 0x17, 0x1E
 _COMMON_NAME, _ORGANIZATION = b"\x55\x04\x03", b"\x55\x04\x0a"
 
 
 class Certificate(msgspec.Struct, frozen=True):
-    """Names and the public key (SubjectPublicKeyInfo) as DER, times in Unix seconds."""
+    """Holds the names and public key (SubjectPublicKeyInfo) as DER, and the validity period in Unix seconds."""
 
     der: bytes
     issuer: bytes
@@ -35,7 +35,7 @@ class Certificate(msgspec.Struct, frozen=True):
 
     @classmethod
     def from_der(cls, der: bytes) -> Certificate:
-        """Raises InvalidArgument."""
+        """Parse a DER certificate. Raises InvalidArgument."""
         try:
             _, whole, _ = next(_der_elements(der))
             _, inner, _ = next(_der_elements(whole))
@@ -49,12 +49,12 @@ class Certificate(msgspec.Struct, frozen=True):
 
     @classmethod
     def from_pem(cls, text: str) -> Certificate:
-        """The first one in `text`. Raises InvalidArgument."""
+        """Parse the first certificate in PEM text. Raises InvalidArgument."""
         return cls.from_der(next(iter(parse_pem_bundle(text))))
 
 
 def format_x509_name(name: bytes) -> str:
-    """What people call the owner of a Name in DER: its organization with its common name, or the one that it has."""
+    """Format a DER Name as `organization (common name)`, or as whichever of the two it has."""
     try:
         _, whole, _ = next(_der_elements(name))
         pairs = [[*_der_elements(pair)] for _, part, _ in _der_elements(whole) for _, pair, _ in _der_elements(part)]
@@ -70,7 +70,7 @@ def _decode_string(tag: int, value: bytes) -> str:
 
 
 def parse_pem_bundle(text: str) -> list[bytes]:
-    """DER of all certificates in a PEM text. Raises InvalidArgument where there is none, or a broken one."""
+    """Return the DER of each certificate in PEM text. Raises InvalidArgument if there is none or one is malformed."""
     try:
         found = [base64.b64decode("".join(body.split()), validate=True) for body in _PEM.findall(text)]
     except binascii.Error:
@@ -87,12 +87,12 @@ def der_to_pem(der: bytes) -> str:
 
 
 def certificate_digest(der: bytes) -> bytes:
-    """What a join token tells of a root: SHA-256 of its DER."""
+    """Return the SHA-256 of a certificate's DER, which join tokens use to pin the root."""
     return hashlib.sha256(der).digest()
 
 
 def _der_elements(data: bytes) -> Iterator[tuple[int, bytes, bytes]]:
-    """(tag, content, all with its head) of each element. Raises ValueError, IndexError."""
+    """Yield the tag, content and full encoding of each DER element. Raises ValueError or IndexError."""
     at = 0
     while at < len(data):
         size, start = data[at + 1], at + 2
@@ -106,7 +106,7 @@ def _der_elements(data: bytes) -> Iterator[tuple[int, bytes, bytes]]:
 
 
 def _parse_time(tag: int, value: bytes) -> float:
-    """UTCTime YYMMDDhhmmssZ (of 1950 to 2049) or GeneralizedTime YYYYMMDDhhmmssZ."""
+    """Parse a UTCTime (YYMMDDhhmmssZ, 1950 to 2049) or a GeneralizedTime (YYYYMMDDhhmmssZ) to Unix seconds."""
     text = value.decode("ascii")
     if tag == _UTC_TIME:
         text = ("19" if text >= "50" else "20") + text

@@ -1,7 +1,7 @@
-"""How a manager is asked: at host:port over TLS, or at unix:///path where it is this node's own.
+"""Sends HTTP requests to managers, at host:port over TLS or at unix:///path for the local one.
 
-Whatever its address, a manager proves itself by the name in its certificate. What it refuses is refused by all: only one that
-cannot be asked is passed over for the next.
+A remote manager is authenticated by the name in its certificate, regardless of its address. All managers would reject the same
+requests, so the client tries the next one only if a manager is unavailable.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ ResultT = TypeVar("ResultT")
 
 
 class RequestTimeout(NamedTuple):
-    """Seconds for a request, and of these for the connection: another manager may be there."""
+    """Holds the total and connect timeouts in seconds. The connect timeout is short because another manager may be reachable."""
 
     total: float | None = 20.0
     connect: float = 4.0
@@ -37,8 +37,11 @@ NO_TOTAL_TIMEOUT = RequestTimeout(None)
 
 
 class ManagerClient:
-    """Connections stay open for the next request, until the end of the context. `present` tells this node's certificate
-    (Tls.client), and is asked each time. `make` makes the sockets to other nodes."""
+    """Keeps connections to managers open until it is closed.
+
+    `present` returns the current client TLS context (Tls.client) and is called for each request. `make` creates the sockets to
+    other nodes.
+    """
 
     def __init__(
         self,
@@ -47,9 +50,9 @@ class ManagerClient:
     ) -> None:
         self._get_tls_context = present
         self._socket_factory = make
-        self._sessions: dict[str, aiohttp.ClientSession] = {}  # by the own manager's socket, "" for all others
+        self._sessions: dict[str, aiohttp.ClientSession] = {}  # by local socket path; "" for remote managers
         self._closed = False
-        self._last_good_address = ""  # who answered last
+        self._last_good_address = ""
 
     async def __aenter__(self) -> Self:
         return self
@@ -65,14 +68,16 @@ class ManagerClient:
     def request(
         self, method: str, address: str, path: str, limit: RequestTimeout = NO_TOTAL_TIMEOUT, **options: Any
     ) -> aiohttp.client._RequestContextManager:
-        """`async with` raises what aiohttp raises where the manager does not answer. Raises Unavailable once this client is closed,
-        or without a certificate."""
+        """Start a request, for use with `async with`, which raises aiohttp's errors if the manager does not respond.
+
+        Raises Unavailable if the client is closed or the node has no certificate.
+        """
         session, place = self._resolve_target(address, path)
         timeout = aiohttp.ClientTimeout(total=limit.total, sock_connect=limit.connect)
         return session.request(method, **place, **options, timeout=timeout)
 
     async def connect_websocket(self, address: str, path: str, **options: Any) -> aiohttp.ClientWebSocketResponse:
-        """A web socket, with errors as `request` has them."""
+        """Open a WebSocket. Raises the same errors as `request`."""
         session, place = self._resolve_target(address, path)
         opened: aiohttp.ClientWebSocketResponse = await session.ws_connect(**place, **options)
         return opened
@@ -86,7 +91,10 @@ class ManagerClient:
         limit: RequestTimeout = DEFAULT_TIMEOUT,
         **params: str,
     ) -> bytes:
-        """What the manager answers; `body` is bytes, or becomes JSON. Raises what it raised, and Unavailable."""
+        """Send a request and return the response body.
+
+        A `body` that is not bytes is sent as JSON. Raises the manager's error, or Unavailable.
+        """
         try:
             async with self.request(method, address, path, limit, params=params, **body_arguments(body)) as response:
                 return await read_or_raise(response)
@@ -102,8 +110,11 @@ class ManagerClient:
         body: object,
         limits: Sequence[RequestTimeout] = (DEFAULT_TIMEOUT,),
     ) -> bytes:
-        """What the first manager answers that can be asked, beginning with the one that answered last: one that is gone must not
-        be waited for each time. Where all seem to be gone they may only be slow: then all are asked again, by the next limit."""
+        """Return the response of the first available manager.
+
+        The manager that responded last is tried first, to avoid waiting for a dead one on every call. If all fail they may just
+        be slow, so they are tried again with the next timeout in `limits`.
+        """
 
         async def try_manager(attempt: tuple[RequestTimeout, str]) -> bytes:
             limit, address = attempt
@@ -139,7 +150,7 @@ class ManagerClient:
 
 
 async def first_available(addresses: Iterable[T], ask: Callable[[T], Awaitable[ResultT]]) -> ResultT:
-    """The first answer. Raises what a manager refuses, and Unavailable where none can be asked."""
+    """Call `ask` for each address until one does not raise Unavailable. Raises the last Unavailable if all do."""
     last: ShoalError = Unavailable("no manager is known: give the address of one")
     for address in addresses:
         try:
@@ -150,14 +161,14 @@ async def first_available(addresses: Iterable[T], ask: Callable[[T], Awaitable[R
 
 
 def body_arguments(body: object) -> dict[str, Any]:
-    """A request's body, as an argument of aiohttp, with its type."""
+    """Return the aiohttp arguments for a request body and its content type."""
     raw = isinstance(body, bytes)
     kind = "application/octet-stream" if raw else "application/json"
     return {"data": body if raw or body is None else msgspec.json.encode(body), "headers": {"Content-Type": kind}}
 
 
 async def read_or_raise(response: aiohttp.ClientResponse) -> bytes:
-    """Raises what the manager raised."""
+    """Return the response body, or raise the error that the manager returned."""
     data = await response.read()
     if response.status < 300:
         return data

@@ -1,10 +1,10 @@
-"""Keys of nodes and users, and what asks for a certificate by one. They never leave the machine that made them."""
+"""Generates private keys and certificate signing requests for nodes and users. A key never leaves the machine that generated it."""
 
 from __future__ import annotations
 
 
 def generate_key_and_csr() -> tuple[str, str]:
-    """A new private key and a CSR by it, both PEM."""
+    """Return a new private key and a CSR for it, both as PEM."""
     from cryptography.hazmat.primitives import serialization
     from cryptography.hazmat.primitives.asymmetric import ec
 
@@ -15,7 +15,7 @@ def generate_key_and_csr() -> tuple[str, str]:
 
 
 def make_csr(key: str) -> str:
-    """A CSR by the private key. Its subject is empty: what a node is called and may do is the managers' to say."""
+    """Return a CSR for the private key. The subject is empty, because managers assign the name and role."""
     from cryptography import x509
     from cryptography.hazmat.primitives import hashes, serialization
     from cryptography.hazmat.primitives.asymmetric import ec

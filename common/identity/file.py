@@ -1,7 +1,7 @@
-"""The identity on disk: `<root>/swarm/identity.json`, for root alone, replaced as one.
+"""Persists the identity in `<root>/swarm/identity.json`, which is readable only by root and replaced atomically.
 
-With an unlock key the keys lie in it sealed. Nodes of earlier versions had `<root>/node-id` and `<root>/cluster.key`, which are
-taken over.
+If an unlock key is set, the keys in the file are encrypted. The legacy files `<root>/node-id` and `<root>/cluster.key` are
+migrated.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ _decode = msgspec.json.Decoder(Identity).decode
 
 
 def is_in_cluster(root: Path) -> bool:
-    """Whether the node with its data below `root` is in a cluster with others, or was made one by `swarm init`."""
+    """Return whether the node with data directory `root` has joined a cluster or run `swarm init`."""
     with suppress(OSError, msgspec.DecodeError):
         return bool(_decode((root / IDENTITY_PATH).read_bytes()).cluster_id)
     return False
 
 
 class IdentityFile:
-    """The file below `root`, and in memory the key that its keys are sealed with, None where they are not."""
+    """Reads and writes the identity file. `unlock_key` is held only in memory, and is None if the keys are not encrypted."""
 
     def __init__(self, root: Path) -> None:
         self._root = root
@@ -38,7 +38,7 @@ class IdentityFile:
         self.unlock_key: str | None = None
 
     def load(self) -> Identity:
-        """What is on disk; at a node's first start a new one, which then is. Raises Unavailable where it cannot be read."""
+        """Load the identity, creating and saving one on first start. Raises Unavailable if the file is unreadable."""
         try:
             return _decode(self.path.read_bytes())
         except FileNotFoundError:
@@ -50,19 +50,19 @@ class IdentityFile:
             ) from None
 
     def save(self, identity: Identity) -> None:
-        """Durably; the keys are sealed where there is an unlock key."""
+        """Save the identity durably, encrypting its keys if an unlock key is set."""
         if identity.keys is not None:
             sealed = encrypt_keys(identity.keys, self.unlock_key) if self.unlock_key else b""
             identity = replace(identity, keys=None if sealed else identity.keys, sealed=sealed)
         write_file(self.path, _encode(identity))
 
     def lock(self, identity: Identity, unlock_key: str | None) -> None:
-        """Save with another unlock key from now on, or with none."""
+        """Set or clear the unlock key, and save the identity with it."""
         self.unlock_key = unlock_key or None
         self.save(identity)
 
     def unlock(self, identity: Identity, unlock_key: str) -> Identity:
-        """`identity` with its keys; the file stays sealed. Raises Unauthorized."""
+        """Return `identity` with its keys decrypted. The file stays encrypted. Raises Unauthorized."""
         keys = decrypt_keys(identity.sealed, unlock_key)
         self.unlock_key = unlock_key
         return replace(identity, keys=keys, sealed=b"")

@@ -1,4 +1,4 @@
-"""What a node is. Written by the daemon of the node alone (common/identity/file.py keeps it)."""
+"""Defines a node's identity. Only the node's daemon writes it, through common/identity/file.py."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from common.identity.certificate import BACKDATE_SECONDS, Certificate
 from common.ids import object_id
 
 KEY_SIZE = 32  # bytes: AES-256
-RENEWAL_JITTER = 0.1  # of a certificate's life: within this time after its half-life it is renewed
+RENEWAL_JITTER = 0.1  # fraction of the certificate's lifetime, added to the halfway point
 
 
 class Keys(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`tls`: the certificate's private key, PEM. `cluster`: what the Vault seals with, on managers, and `others` those that it had or will
-    have. `log`: of this member's Raft log.
+    """Holds a node's secret keys.
 
-    An empty `log` is that of a node whose log is still in the clear.
+    `tls` is the certificate's private key as PEM. On managers, `cluster` is the Vault's encryption key, and `others` are its
+    previous and upcoming keys. `log` encrypts this member's Raft log, and is empty if the log is still unencrypted.
     """
 
     tls: str = ""
@@ -29,31 +29,32 @@ class Keys(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Identity(msgspec.Struct, frozen=True, kw_only=True):
-    """A node's id, cluster and role with what proves them. A node that is a cluster of its own has no `cluster_id`.
+    """Holds a node's ID, cluster, role and credentials. A standalone node has no `cluster_id`.
 
-    `keys` is None while a manager is locked; then they lie in `sealed`. Addresses are host:port, `data_path` is a host;
-    `certificate` is the node's own, with the intermediates that lead to a root, and `roots` is a bundle, all PEM.
+    While a manager is locked, `keys` is None and `sealed` holds them encrypted. Addresses are host:port, except `data_path`,
+    which is a host. `certificate` is the node's certificate with its intermediates, and `roots` is the trusted bundle, both as
+    PEM.
     """
 
     node_id: str
     cluster_id: str = ""
-    role: str = "manager"  # what the certificate says: worker or manager
-    listen: str = ""  # where the manager serves other nodes; empty: nothing listens
-    advertise: str = ""  # where others reach it
-    address_kind: str = ""  # of `advertise`: worker/membership/addresses.py
-    data_path: str = ""  # empty: the host of `advertise`
-    managers: list[str] = []  # newest knowledge first
+    role: str = "manager"  # worker or manager, as in the certificate
+    listen: str = ""  # the manager's listen address for other nodes; empty if none
+    advertise: str = ""  # the address that other nodes connect to
+    address_kind: str = ""  # kind of `advertise`; see worker/membership/addresses.py
+    data_path: str = ""  # defaults to the host of `advertise`
+    managers: list[str] = []  # most recently learned first
     certificate: str = ""
     roots: str = ""
     keys: Keys | None = None
     sealed: bytes = b""
-    remains: bool = False  # of a manager of an earlier life lie on the disk, and have still to go
+    remains: bool = False  # state from a former manager role is on disk and awaits removal
 
     @property
     def renew_at(self) -> float:
-        """When the certificate is to be renewed, in Unix seconds: at its half-life or somewhat later; infinity without one.
+        """Return the renewal time in Unix seconds, or infinity if there is no certificate.
 
-        How much later is the node's own: nodes that came together do not all renew together.
+        It is half of the lifetime plus a per-node jitter, so that nodes that joined together do not renew together.
         """
         if not self.certificate:
             return float("inf")
@@ -65,21 +66,21 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def known_keys(self) -> list[str]:
-        """Digests of the cluster's keys that the node has, as a manager."""
+        """Return the digests of the cluster keys that this node holds as a manager."""
         return [cluster_key_digest(key) for key in (self.keys.cluster, *self.keys.others) if key] if self.keys else []
 
 
 def cluster_key_digest(key: bytes) -> str:
-    """What a cluster's key is called where it must not be told."""
+    """Return a digest that identifies a cluster key without revealing it."""
     return sha256(b"shoal cluster key: " + key).hexdigest()[:16]
 
 
 def new_key() -> bytes:
-    """A random key for `Keys`."""
+    """Generate a random key for `Keys`."""
     return os.urandom(KEY_SIZE)
 
 
 def standalone_identity(node_id: str = "", cluster_key: bytes = b"") -> Identity:
-    """A cluster of one, as at a node's first start."""
+    """Create the identity of a standalone node on its first start."""
     keys = Keys(cluster=cluster_key or new_key())
     return Identity(node_id=node_id or object_id(), keys=keys)

@@ -1,7 +1,7 @@
-"""Node → manager: asking for a certificate. The answers' side is manager/api/ca.py.
+"""Requests node certificates from a manager. The server side is manager/api/ca.py.
 
-A joining node trusts the root whose digest its token tells, and nothing before that. Each function raises what the manager
-answered, and Unavailable where it cannot be reached or is not trusted.
+A joining node trusts only the root certificate whose digest is in its token. Each function raises the manager's error, or
+Unavailable if the manager is unreachable or untrusted.
 """
 
 from __future__ import annotations
@@ -26,26 +26,26 @@ ROOTS_PATH, JOIN_PATH, RENEW_PATH, RENEW_EXPIRED_PATH, LOCKED_CERTIFICATE_PATH =
 
 
 class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """`knows`: see NodeDescription.task_fields."""
+    """Requests a first certificate. `knows` lists the node's features, as in NodeDescription.task_fields."""
 
     token: str
-    csr: str  # PEM; only its key counts
+    csr: str  # PEM; only its public key is used
     hostname: str = ""
     availability: str = "active"
     knows: tuple[str, ...] = LEGACY_FEATURES
 
 
 class RenewRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """`expired`: of a node that was off for so long; then `csr` is by the same key."""
+    """Requests a new certificate. A node whose certificate has expired sends it in `expired`, with a `csr` for the same key."""
 
     csr: str
     expired: str = ""
 
 
 class CertificateResponse(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A certificate (with its intermediates) and what belongs to it.
+    """Holds an issued certificate with its intermediates, and the cluster data that the node needs.
 
-    To managers alone go `cluster_key`, `other_keys` that it had or will have, and `unlock_key`, by which managers are locked (or none are).
+    Only managers receive `cluster_key`, `other_keys` (previous and upcoming keys) and `unlock_key` (None without autolock).
     """
 
     node_id: str
@@ -60,9 +60,9 @@ class CertificateResponse(msgspec.Struct, frozen=True, kw_only=True, omit_defaul
 
 
 async def fetch_root(address: str, token: str) -> str:
-    """The root (PEM) that `token` tells of, from the manager at `address` (host:port), whoever that is.
+    """Fetch the root certificate that `token` pins from the unverified manager at `address`, and return it as PEM.
 
-    Raises InvalidArgument where the token is none, or the manager's root is another one.
+    Raises InvalidArgument if the token is malformed or no root matches it.
     """
     known = JoinToken.parse(token)
     anybody = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -73,17 +73,17 @@ async def fetch_root(address: str, token: str) -> str:
 
 
 async def request_join(address: str, root: str, request: JoinRequest) -> CertificateResponse:
-    """Join by the manager at `address`, which must prove itself by `root`."""
+    """Join through the manager at `address`, whose certificate must chain to `root`."""
     return _decode_response(await call_manager_once("POST", address, JOIN_PATH, pinned_context(root), request))
 
 
 async def request_renewal(address: str, context: ssl.SSLContext, csr: str) -> CertificateResponse:
-    """A new certificate, for the node whose certificate `context` holds (Tls.client)."""
+    """Request a new certificate, authenticating with the current one in `context` (Tls.client)."""
     return _decode_response(await call_manager_once("POST", address, RENEW_PATH, context, RenewRequest(csr=csr)))
 
 
 async def request_expired_renewal(address: str, roots: str, expired: str, key: str) -> CertificateResponse:
-    """A new certificate for the key of one that is over, which no handshake takes any more."""
+    """Request a new certificate for the key of an expired one, which TLS handshakes no longer accept."""
     request = RenewRequest(csr=make_csr(key), expired=expired)
     return _decode_response(
         await call_manager_once("POST", address, RENEW_EXPIRED_PATH, pinned_context(roots), request)
@@ -91,9 +91,10 @@ async def request_expired_renewal(address: str, roots: str, expired: str, key: s
 
 
 async def renew_node_certificate(address: str, identity: Identity) -> tuple[CertificateResponse, str]:
-    """A new certificate and its key, by the way that `identity` still has: host:port, or unix:///path of the own manager.
+    """Return a new certificate and its key, using whichever method is still available to `identity`.
 
-    The own manager asks for no certificate, so a manager whose certificate ended while it was off comes back by itself.
+    `address` is host:port, or unix:///path for the local manager. The local manager requires no client certificate, so a manager
+    whose certificate expired while it was down recovers automatically.
     """
     assert identity.keys is not None
     if address.startswith("unix://"):
@@ -108,7 +109,7 @@ async def renew_node_certificate(address: str, identity: Identity) -> tuple[Cert
 
 
 async def request_locked_certificate(socket: str) -> tuple[str, str]:
-    """A certificate for the time in which this node's keys are locked, and its key, by the own manager at unix:///path."""
+    """Request from the local manager a certificate and key for use while this node's keys are locked."""
     key, csr = generate_key_and_csr()
     answer = await call_manager_once("POST", socket, LOCKED_CERTIFICATE_PATH, body=RenewRequest(csr=csr))
     return _decode_response(answer).certificate, key
@@ -124,6 +125,6 @@ def _decode_response(data: bytes) -> CertificateResponse:
 async def call_manager_once(
     method: str, address: str, path: str, context: ssl.SSLContext | None = None, body: msgspec.Struct | None = None
 ) -> bytes:
-    """One request to the manager at `address` on a connection of its own: the answer's body."""
+    """Send one request to a manager on a new connection and return the response body."""
     async with ManagerClient(lambda: context) as client:
         return await client.call(method, address, path, body)

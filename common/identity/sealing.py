@@ -1,4 +1,4 @@
-"""A manager's keys, sealed by the unlock key: what lies on disk of a cluster whose managers are locked."""
+"""Encrypts a manager's keys with the unlock key, for storage on disk when autolock is enabled."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from common.errors import Unauthorized
 from common.identity.identity import KEY_SIZE, Keys
 
 UNLOCK_KEY_PREFIX = "SWMKEY-1-"
-NONCE_SIZE = 12  # bytes before the sealed data
+NONCE_SIZE = 12  # bytes, stored before the ciphertext
 _ASSOCIATED_DATA = b"shoal keys"
 
 
 def make_unlock_key() -> str:
-    """A new key in Docker's form."""
+    """Generate an unlock key in Docker's format."""
     return UNLOCK_KEY_PREFIX + base64.b64encode(os.urandom(KEY_SIZE)).decode().rstrip("=")
 
 
 def encrypt_keys(keys: Keys, unlock_key: str) -> bytes:
-    """Raises Unauthorized where `unlock_key` is none."""
+    """Encrypt the keys. Raises Unauthorized if `unlock_key` is malformed."""
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
     nonce = os.urandom(NONCE_SIZE)
@@ -30,7 +30,7 @@ def encrypt_keys(keys: Keys, unlock_key: str) -> bytes:
 
 
 def decrypt_keys(sealed: bytes, unlock_key: str) -> Keys:
-    """Raises Unauthorized where `unlock_key` is not the one they were sealed with."""
+    """Decrypt the keys. Raises Unauthorized if `unlock_key` is wrong."""
     from cryptography.exceptions import InvalidTag
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 

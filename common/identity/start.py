@@ -1,6 +1,6 @@
-"""What the launcher tells a manager on its standard input: how to start, in one line, then a line for each later identity.
+"""Defines the launcher's messages on a manager's standard input: one line at startup, then one for each identity update.
 
-The end of the input is the end of the launcher, and of the manager.
+End of input means that the launcher has exited, so the manager exits too.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from common.identity.identity import Identity
 
 
 class ManagerStart(msgspec.Struct, frozen=True):
-    """`identity` with its keys. `force_new`: the quorum is lost for good, this member goes on alone."""
+    """Holds the identity, including its keys. `force_new` starts a single-member cluster after a permanent loss of quorum."""
 
     identity: Identity
     force_new: bool = False

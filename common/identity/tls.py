@@ -1,7 +1,7 @@
-"""TLS between nodes by their certificates: contexts for both sides, and who the other side is.
+"""Builds mutual TLS contexts from a node's identity and identifies peers by their certificates.
 
-A manager's server asks each client for a certificate and takes none as well: joining is for those who have none yet. What a
-peer may do is its own matter (manager/ca/guard.py).
+Client certificates are optional on a manager's server, because joining nodes have none yet. Authorization is separate
+(manager/ca/guard.py).
 """
 
 from __future__ import annotations
@@ -18,27 +18,25 @@ from common.identity.identity import Identity
 if TYPE_CHECKING:
     from aiohttp import web
 
-SERVER_NAME = "shoal-manager"  # what managers' certificates are for: clients check it in place of an address
-LOCKED_ROLE = "locked"  # the role of a manager's node while its keys are locked: a worker that becomes nothing else
-ROLES_BY_OU = {
-    f"shoal-{role}": role for role in ("manager", "worker", LOCKED_ROLE)
-}  # by what a node's certificate says as its OU
+SERVER_NAME = "shoal-manager"  # in every manager certificate; clients verify it instead of the address
+LOCKED_ROLE = "locked"  # role of a locked manager's node: a worker that cannot change role
+ROLES_BY_OU = {f"shoal-{role}": role for role in ("manager", "worker", LOCKED_ROLE)}  # by certificate OU
 
 
 class Peer(msgspec.Struct, frozen=True):
-    """What a verified certificate says of its node."""
+    """Identifies a node by its verified certificate."""
 
     node_id: str
     role: str
     cluster_id: str
-    begin: float = 0.0  # Unix seconds, of the certificate: somewhat before it was issued
+    begin: float = 0.0  # the certificate's backdated notBefore, in Unix seconds
 
 
 class Tls:
-    """The contexts of one identity. `reload` changes them for new connections; those that are open stay."""
+    """Holds the TLS contexts of one identity. `reload` affects only new connections."""
 
     def __init__(self, identity: Identity) -> None:
-        """Raises Unavailable where the identity's certificate, key and roots do not go together."""
+        """Build the contexts. Raises Unavailable if the certificate, key and roots do not match."""
         self.server = _empty_server_context()
         self.server.sni_callback = self._select_context
         self._current_server: ssl.SSLContext | None = None
@@ -47,12 +45,12 @@ class Tls:
 
     @property
     def client(self) -> ssl.SSLContext:
-        """For connections to managers, with server_hostname=SERVER_NAME. Ask for it anew for each connection."""
+        """Return the context for connecting to managers with server_hostname=SERVER_NAME. Do not cache it across connections."""
         return self._client
 
     @property
     def nodes(self) -> ssl.SSLContext:
-        """For connections to any node of the cluster, whatever its role."""
+        """Return the context for connecting to any cluster node, regardless of its role."""
         if self._nodes is None:
             self._nodes = _client_context(self._identity)
             self._nodes.check_hostname = False
@@ -67,14 +65,14 @@ class Tls:
         self._identity, self._current_server, self._nodes = identity, None, None
 
     def _select_context(self, connection: ssl.SSLObject, _name: str | None, _context: ssl.SSLContext) -> None:
-        """A context cannot forget a root: so a server keeps an empty one, and each handshake goes on with the present one."""
+        """Switch the handshake to the current context. A context cannot drop a trusted root, so the listener itself uses an empty one."""
         if self._current_server is None:
             self._current_server = _server_context(self._identity)
         connection.context = self._current_server
 
 
 def _tls_material(identity: Identity) -> tuple[str, str, str]:
-    """All that a context is made of."""
+    """Return the parts of an identity that the contexts depend on."""
     return identity.keys.tls if identity.keys else "", identity.certificate, identity.roots
 
 
@@ -88,7 +86,7 @@ def _empty_server_context() -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.verify_mode = ssl.CERT_OPTIONAL
-    context.num_tickets = 0  # a resumed session would not have its certificate verified again
+    context.num_tickets = 0  # a resumed session would skip certificate verification
     return context
 
 
@@ -105,7 +103,7 @@ def _empty_client_context() -> ssl.SSLContext:
 
 
 def pinned_context(roots: str) -> ssl.SSLContext:
-    """A client's context without a certificate of its own, which trusts only `roots` (PEM)."""
+    """Create a client context that has no certificate and trusts only `roots` (PEM)."""
     context = _empty_client_context()
     context.load_verify_locations(cadata=roots)
     return context
@@ -121,8 +119,8 @@ def _load_identity(context: ssl.SSLContext, identity: Identity) -> None:
 
 
 def load_tls_material(context: ssl.SSLContext, own: str, roots: str) -> None:
-    """`own`: a key and its certificate, in one PEM text like `roots`. Raises SSLError, OSError."""
-    # The standard library reads a key only from a file; this one is never on a disk.
+    """Load a PEM key and certificate (`own`) and the trusted `roots` into a context. Raises SSLError or OSError."""
+    # The ssl module reads keys only from files, so a memfd keeps the key off the disk.
     fd = os.memfd_create("identity", os.MFD_CLOEXEC)
     try:
         with os.fdopen(fd, "w", encoding="ascii", closefd=False) as file:
@@ -134,9 +132,9 @@ def load_tls_material(context: ssl.SSLContext, own: str, roots: str) -> None:
 
 
 def peer_from_request(request: web.Request) -> Peer | None:
-    """Who sent `request`, by the certificate that was verified in its connection's handshake; None without one.
+    """Return the node that sent `request`, or None if it presented no node certificate.
 
-    None, too, where the connection has ended since: ask before anything is awaited. Later on `request[PEER]` tells.
+    The result is also None once the connection has closed, so call this before any await and use `request[PEER]` afterward.
     """
     if request.transport is None or request.transport.is_closing():
         return None
@@ -146,7 +144,7 @@ def peer_from_request(request: web.Request) -> Peer | None:
 
 
 def peer_from_certificate(certificate: ssl._PeerCertRetDictType) -> Peer | None:
-    """None where it is not a node's certificate."""
+    """Return the node that a certificate identifies, or None if it is not a node certificate."""
     subject = dict(pair for part in certificate["subject"] for pair in part)  # type: ignore[misc]
     node_id, cluster_id = subject.get("commonName"), subject.get("organizationName")
     role = ROLES_BY_OU.get(subject.get("organizationalUnitName", ""))

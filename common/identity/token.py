@@ -1,4 +1,4 @@
-"""Join tokens in Swarm's form: `SWMTKN-1-<50 digits: SHA-256 of the root certificate>-<25 digits: secret>`, digits of base 36."""
+"""Parses and builds Swarm join tokens: `SWMTKN-1-<SHA-256 of the root certificate>-<secret>`, in 50 and 25 base-36 digits."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ _DIGITS = frozenset("0123456789abcdefghijklmnopqrstuvwxyz")
 
 
 class JoinToken(msgspec.Struct, frozen=True):
-    """`digest`: of the root's DER."""
+    """Holds a parsed join token. `digest` is the SHA-256 of the root certificate's DER."""
 
     digest: bytes
     secret: str
 
     @classmethod
     def parse(cls, text: str) -> JoinToken:
-        """Raises InvalidArgument."""
+        """Parse a join token. Raises InvalidArgument."""
         parts = text.strip().split("-")
         if (
             len(parts) != 4
@@ -38,7 +38,7 @@ class JoinToken(msgspec.Struct, frozen=True):
         return f"{_PREFIX}-{_VERSION}-{base36(int.from_bytes(self.digest), _DIGEST_LENGTH)}-{self.secret}"
 
     def find_pinned_root(self, roots: str) -> str:
-        """The one of the certificates in `roots` (PEM) that the token tells of. Raises InvalidArgument where none is."""
+        """Return the certificate in `roots` (PEM) that this token pins. Raises InvalidArgument if there is none."""
         for der in parse_pem_bundle(roots):
             if certificate_digest(der) == self.digest:
                 return der_to_pem(der)
@@ -49,7 +49,7 @@ class JoinToken(msgspec.Struct, frozen=True):
 
 
 def make_join_token(root: str, secret: str) -> str:
-    """The token that pins the root certificate (PEM)."""
+    """Build the join token that pins the root certificate (PEM)."""
     return str(JoinToken(certificate_digest(parse_pem_bundle(root)[0]), secret))
 
 

@@ -1,4 +1,4 @@
-"""What a node tells of its trust (Docker's TLSInfo): managers follow a change of the root certificate by it."""
+"""Builds a node's TLSInfo, which managers use to track the progress of a root CA rotation."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from common.model.node import TLSInfo
 
 
 def tls_info(identity: Identity) -> TLSInfo | None:
-    """The trusted roots, and the issuer of the node's certificate; None without one."""
+    """Return the trusted roots and the issuer of the node's certificate, or None if it has no certificate."""
     return _build_tls_info(identity.certificate, identity.roots) if identity.certificate else None
 
 
-@lru_cache(2)  # each beat of a node looks whether it has changed
+@lru_cache(2)  # called on every heartbeat to detect changes
 def _build_tls_info(certificate: str, trusted: str) -> TLSInfo:
     issuer = Certificate.from_pem(certificate).issuer
     roots = map(Certificate.from_der, parse_pem_bundle(trusted))

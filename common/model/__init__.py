@@ -1,6 +1,6 @@
-"""The object model: one immutable msgspec Struct per object, in Docker's spelling.
+"""Defines the object model: immutable msgspec Structs that serialize with Docker's field names.
 
-Import from here: `from common.model import Task`. Container types (HostConfig and its kin) are in common.model.container.
+Import from this package, as in `from common.model import Task`. Container types such as HostConfig are in common.model.container.
 """
 
 from common.model.account import RegistryAccount, RegistryAccountSpec

@@ -1,4 +1,4 @@
-"""Accounts for registries that the cluster keeps, so that services' images are pulled without one of their own."""
+"""Defines cluster-wide registry credentials, used to pull images for services that have none."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ from common.model.base import EPOCH, Object, Spec
 
 
 class RegistryAccountSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """`name`: the registry as images name it, docker.io or registry.example.com:5000.
+    """Describes the credentials for one registry.
 
-    `helper`: docker-credential-HELPER tells managers the present password, with `variables` in its environment, of which these are the
-    names. `shared`: services of users with the role deploy use the account, too.
+    `name` is the registry as it appears in image references, such as docker.io or registry.example.com:5000. If `helper` is set,
+    managers get the current password from docker-credential-HELPER, and `variables` lists the names of its environment variables.
+    With `shared`, services deployed by the deploy role can use the credentials too.
     """
 
     name: str = ""
@@ -22,7 +23,10 @@ class RegistryAccountSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
 
 class RegistryAccount(Object, frozen=True, kw_only=True):
-    """`sealed` has the Login (manager/state/logins.py). `trouble`: why the registry or the helper refuses, since `failing_since`."""
+    """Stores registry credentials, encrypted in `sealed` (manager/state/logins.py).
+
+    `trouble` is the error that the registry or helper has been returning since `failing_since`.
+    """
 
     spec: RegistryAccountSpec
     sealed: bytes = b""

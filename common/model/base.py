@@ -1,7 +1,7 @@
-"""What all objects of the model share: naming on the wire, versions, immutability.
+"""Defines the base classes of the model, which provide field naming, versions and immutability.
 
-One msgspec Struct per object gives validation, JSON for the API (Docker's names) and MessagePack for log and wire.
-Objects are trees without cycles, so the garbage collector is spared them (`gc=False`): a manager holds very many.
+One msgspec Struct per object provides validation, JSON for the API, and MessagePack for the log and the wire. Objects have no
+reference cycles and a manager holds very many, so garbage collection is disabled for them (`gc=False`).
 """
 
 from __future__ import annotations
@@ -19,27 +19,27 @@ _SWARM_ACRONYMS = {
 }  # fmt: skip
 
 
-# What requests may have in a field; stored objects may have more.
+# These ranges are enforced on requests only. Stored objects may exceed them.
 Unsigned = Annotated[int, UINT64]
 Unsigned32 = Annotated[int, UINT32]
 
 
 def swarm_name(field: str) -> str:
-    """nano_cpus → NanoCPUs: the spelling of Docker's Swarm types."""
+    """Convert a field name to the spelling of Docker's Swarm types: nano_cpus → NanoCPUs."""
     return "".join(_SWARM_ACRONYMS.get(word) or word.capitalize() for word in field.split("_"))
 
 
 def engine_name(field: str) -> str:
-    """nano_cpus → NanoCpus: the spelling of Docker's container types (with ID in capitals)."""
+    """Convert a field name to the spelling of Docker's container types: nano_cpus → NanoCpus, id → ID."""
     return "".join("ID" if word == "id" else word.capitalize() for word in field.split("_"))
 
 
 class Spec(msgspec.Struct, frozen=True, omit_defaults=True, rename=swarm_name, kw_only=True, gc=False):
-    """Base of cluster specs and their parts: Swarm's spelling, empty fields left out."""
+    """Serves as the base of cluster specs, which use Swarm's field names and omit default values."""
 
 
 class EngineSpec(msgspec.Struct, frozen=True, rename=engine_name, kw_only=True, gc=False):
-    """Base of container types: Docker's engine spelling, every field written, as `docker inspect` shows them."""
+    """Serves as the base of container types, which use the Engine's field names and include every field, as in `docker inspect`."""
 
 
 class Version(Spec, omit_defaults=False, frozen=True, kw_only=True):
@@ -50,7 +50,7 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class Object(msgspec.Struct, frozen=True, omit_defaults=True, rename=swarm_name, kw_only=True, gc=False):
-    """Base of what the store keeps. `version.index` is the store revision of the last change, 0 before the first commit."""
+    """Serves as the base of stored objects. `version.index` is the store revision of the last change, or 0 before the first commit."""
 
     id: str
     version: Version = msgspec.field(default_factory=Version)

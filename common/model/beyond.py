@@ -1,7 +1,7 @@
-"""What tasks have beyond Docker's services, and which of it a node has to know.
+"""Lists Shoal's extensions to Docker services and the feature gates that nodes advertise.
 
-A node of an earlier release would leave out what it does not know: a container without its devices, or a port that is open to
-everybody. So each node says what it knows, and gets no tasks that need more.
+A node from an earlier release would silently drop unknown fields, leaving a container without its devices or a port open on all
+addresses. Each node therefore advertises its features and is assigned only tasks that it supports.
 """
 
 from __future__ import annotations
@@ -17,28 +17,30 @@ CONTAINER_EXTENSIONS = (
     "blkio_device_read_iops", "blkio_device_write_iops", "oom_kill_disable", "links", "container_name", "pull_policy", "post_start",
     "pre_stop", "on_change", "on_unhealthy",
 )  # fmt: skip
+# all fields that Docker's service specs lack
 EXTENSION_FIELDS: dict[type[object], tuple[str, ...]] = {
     ServiceSpec: ("depends_on", "confined", "web", "one_by_one", "canary", "autoscale", "traefik", "schedule"),
     ContainerSpec: CONTAINER_EXTENSIONS,
     Placement: ("pinned",),
     NetworkAttachmentConfig: ("ipv4_address", "ipv6_address", "gw_priority", "mac_address"),
     PortConfig: ("host_ip", "policy", "health_port", "proxy_protocol"),
-}  # all fields that Docker's specs of services do not have
+}
 HOST_IP, IMAGE_MOUNT, MAC_ADDRESS = "port.host_ip", "mount.image", "network.mac_address"
 ON_CHANGE = "on_change"
-OPTIONAL_FEATURES = (ON_CHANGE, "on_unhealthy")  # tasks of nodes that do not know these are replaced instead
-USERS = "users"  # no field of a task: a manager without it could not go on with a log that has users
-RECEIVERS = "receivers"  # nor is this
-TOKENS = "tokens"  # nor this: it would lose users' further tokens
-STOPPED = "stopped"  # nor this: it would go on with the tasks of services that were stopped
-WEB = "web"  # nor this: certificates are in the log, and it would forget services' addresses
-BACKUP_TARGETS = "backup targets"  # nor this: they are in the log
-CANARY = "canary"  # nor this: it would not wait before it updates the other tasks
-REGISTRY_CREDENTIALS = "registry accounts"  # nor this: they are in the log
-SCHEDULES = "schedules"  # nor this: it would run such jobs at once, and then never again
-REBALANCING = "rebalancing"  # nor this: it would leave two tasks in a slot
-VOLUME_PLACEMENTS = "volume homes"  # nor this: it would send tasks away from their data
-AUTOSCALE = "autoscale"  # nor this: it would lose the rule, and a node without it does not tell what tasks use
+OPTIONAL_FEATURES = (ON_CHANGE, "on_unhealthy")  # nodes without these replace the task instead
+USERS = "users"  # this and the following gate managers; an older one cannot read users in the log
+RECEIVERS = "receivers"  # an older manager cannot read them in the log
+TOKENS = "tokens"  # an older manager would drop users' additional tokens
+STOPPED = "stopped"  # an older manager would keep running the tasks of stopped services
+WEB = "web"  # an older manager cannot read certificates in the log, and would drop routes
+BACKUP_TARGETS = "backup targets"  # an older manager cannot read them in the log
+CANARY = "canary"  # an older manager would update the remaining tasks without waiting
+REGISTRY_CREDENTIALS = "registry accounts"  # an older manager cannot read them in the log
+SCHEDULES = "schedules"  # an older manager would run scheduled jobs immediately, and only once
+REBALANCING = "rebalancing"  # an older manager would leave two tasks in a slot
+VOLUME_PLACEMENTS = "volume homes"  # an older manager would schedule tasks away from their data
+AUTOSCALE = "autoscale"  # an older manager would drop the rule, and an older node reports no usage
+# in this release
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
     HOST_IP,
@@ -56,16 +58,17 @@ SUPPORTED_FEATURES = [
     AUTOSCALE,
     SCHEDULES,
     REBALANCING,
-]  # by this version
+]
+# assumed for older nodes that join without a feature list
 LEGACY_FEATURES = (
     CONTAINER_EXTENSIONS[0],
     USERS,
-)  # what nodes know that join without a word about it: they are of an earlier release
+)
 _DEFAULT_CONTAINER = ContainerSpec()
 
 
 def required_features(spec: TaskSpec, ports: Iterable[PortConfig] = ()) -> set[str]:
-    """What a node has to know for tasks of `spec` that publish `ports` there."""
+    """Return the features that a node needs to run tasks of `spec` that publish `ports` on it."""
     container = spec.container_spec or _DEFAULT_CONTAINER
     found = {name for name in CONTAINER_EXTENSIONS if getattr(container, name) != getattr(_DEFAULT_CONTAINER, name)}
     found.difference_update(OPTIONAL_FEATURES)

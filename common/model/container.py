@@ -1,7 +1,7 @@
-"""What the Engine API takes and stores of a container: ContainerConfig, HostConfig, NetworkingConfig.
+"""Defines the Engine API's container types: ContainerConfig, HostConfig and NetworkingConfig.
 
-Shapes and defaults are those of the Docker Engine API; sizes in bytes, durations in nanoseconds unless a name says
-otherwise. Validation beyond types belongs to worker/engine.
+Fields and defaults match the Docker Engine API. Sizes are in bytes and durations in nanoseconds, unless the name indicates
+otherwise. Validation beyond types is in worker/engine.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class PortBinding(EngineSpec, frozen=True, kw_only=True):
 
 
 class RestartPolicy(EngineSpec, frozen=True, kw_only=True):
-    """`name`: "" and "no" never, "always", "unless-stopped", "on-failure" (at most `maximum_retry_count` times, 0 unlimited)."""
+    """Controls restarts. `name` is "" or "no", "always", "unless-stopped" or "on-failure". A `maximum_retry_count` of 0 is unlimited."""
 
     name: str = "no"
     maximum_retry_count: int = 0
@@ -76,7 +76,7 @@ class DeviceMapping(EngineSpec, frozen=True, kw_only=True):
 
 
 class DeviceRequest(EngineSpec, frozen=True, kw_only=True):
-    """What the client did not say stays null, as Docker shows it."""
+    """Requests devices such as GPUs. Omitted fields stay null, as in Docker."""
 
     driver: str = ""
     count: int = 0
@@ -86,7 +86,7 @@ class DeviceRequest(EngineSpec, frozen=True, kw_only=True):
 
 
 class Resources(EngineSpec, frozen=True, kw_only=True):
-    """The limits that `docker update` may change too. 0 means unset or unlimited, as in Docker; -1 memory_swap is unlimited."""
+    """Holds the limits that `docker update` can also change. As in Docker, 0 means unset or unlimited, and -1 means unlimited swap."""
 
     cpu_shares: int = 0
     memory: int = 0
@@ -171,7 +171,7 @@ class EndpointIPAMConfig(EngineSpec, omit_defaults=True, frozen=True, kw_only=Tr
 
 
 class EndpointSettings(EngineSpec, frozen=True, kw_only=True):
-    """A container's place on one network: what the user asked for above, what it got below."""
+    """Describes a container's endpoint on one network. Requested settings come first, followed by the assigned ones."""
 
     ipam_config: EndpointIPAMConfig | None = field(default=None, name="IPAMConfig")
     links: list[str] | None = None

@@ -1,4 +1,4 @@
-"""Homes of volumes: on which node a service's data is, which others have copies, and what is wanted of it."""
+"""Defines volume placement: the primary node that holds a volume's data, its replicas, and its replication and backup settings."""
 
 from __future__ import annotations
 
@@ -6,12 +6,15 @@ from datetime import datetime
 
 from common.model.base import EPOCH, Object, Spec
 
-DEFAULT_FAILOVER_AFTER = 60 * 10**9  # ns, where the volume does not say how long its home may be silent
+DEFAULT_FAILOVER_AFTER = 60 * 10**9  # nanoseconds
 
 
 class BackupPlan(Spec, frozen=True, kw_only=True):
-    """`to`: the name of a target. `every`: ns between backups. `keep`: how many restic keeps, by "last", "hourly", "daily", "weekly",
-    "monthly" and "yearly"; all where it is empty."""
+    """Schedules a volume's backups to the target named `to`, `every` so many nanoseconds.
+
+    `keep` is restic's retention policy, keyed by last, hourly, daily, weekly, monthly and yearly. If it is empty, all backups are
+    kept.
+    """
 
     to: str = ""
     every: int = 0
@@ -19,11 +22,13 @@ class BackupPlan(Spec, frozen=True, kw_only=True):
 
 
 class VolumeHomeSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """As the services say that mount the volume.
+    """Holds the settings declared by the services that mount the volume.
 
-    `copies`: so many other nodes have the data, too. `after`: nanoseconds for which the home may be silent before a copy takes its place.
-    `pause`: containers that write to the volume stand still for the end of a copy. Where they do not, `before` and `behind` are commands
-    that run around it, each only in the tasks that declare it. `anew`: without a copy, a task begins with an empty volume then.
+    - `copies`: the number of replicas on other nodes.
+    - `after`: the failover timeout, in nanoseconds without contact with the primary.
+    - `pause`: whether writing containers are frozen for the final pass of a replication.
+    - `before`, `behind`: hooks that run before and after that pass if `pause` is off, each only in the tasks that declare it.
+    - `anew`: whether a task starts with an empty volume after the failover timeout if there is no replica.
     """
 
     name: str = ""
@@ -37,11 +42,16 @@ class VolumeHomeSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
 
 class VolumeState(Spec, frozen=True, kw_only=True):
-    """What a node has of a volume, in its own words. `number`: of the home that the data is from. `taken`: the moment of which a copy's
-    data is; EPOCH for the volume itself. `size` in bytes. `aside`: names of volumes with data of an earlier home, which were set aside.
-    `backed_up`: when the last backup began that went well. `saving`: when the one began that goes on, of which `saved` percent are done, in
-    tens; EPOCH where there is none. `trouble`: why the last copy or backup did not. `handed`: of a home that was
-    closed, its `closing` as of which the next home has all of the data. Nothing but defaults: the node has nothing of the volume.
+    """Holds a node's report about a volume. If all fields are defaults, the node has no data for it.
+
+    - `number`: the placement epoch that the data belongs to.
+    - `taken`: the time of a replica's snapshot; EPOCH on the primary.
+    - `size`: in bytes.
+    - `aside`: the names of volumes that preserve data from an earlier epoch.
+    - `backed_up`: the start of the last successful backup.
+    - `saving`, `saved`: the start of the running backup (EPOCH if none) and its progress, in steps of 10 percent.
+    - `trouble`: the error of the last replication or backup.
+    - `handed`: the `closing` count of a closed placement for which the next primary has received all data.
     """
 
     number: int = 0
@@ -56,14 +66,18 @@ class VolumeState(Spec, frozen=True, kw_only=True):
 
 
 class VolumeHome(Object, frozen=True, kw_only=True):
-    """`number` counts the volume's homes: what a node has of an earlier one is older. `copies`: ids of nodes that are to have copies.
-    `states` by node.
+    """Records a volume's placement. `node_id` is the primary.
 
-    `moving`: the id of the node that is to be the next home, one of `copies`. `closed`: until it is, no task uses the volume; `closing`
-    counts how often that was so. `since`: when the move began, or the volume was closed for it. `note`: why the last move was given up.
-    `leaving`: the volume is to go from all nodes. `released`: tasks may begin anew elsewhere (manager/loops/anew.py).
-
-    `addresses`: host:port at which these nodes take connections from others. Only nodes are told them, the store has none.
+    - `number`: the epoch, incremented whenever the primary changes, so data from a lower epoch is stale.
+    - `copies`: the IDs of the nodes that should hold replicas.
+    - `states`: each node's report, by node ID.
+    - `moving`: the ID of the replica node that is to become the primary.
+    - `closed`: no task may use the volume until the move completes. `closing` counts how often it has been closed.
+    - `since`: when the move started, or when the volume was closed for it.
+    - `note`: why the last move was aborted.
+    - `leaving`: the volume is being removed from all nodes.
+    - `released`: tasks may start with an empty volume on another node (manager/loops/anew.py).
+    - `addresses`: the peer host:port of these nodes. It is set only in assignments, never in the store.
     """
 
     spec: VolumeHomeSpec

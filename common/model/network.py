@@ -1,4 +1,4 @@
-"""Networks, in the cluster's store (overlay) and on one node (bridge, host, none): one shape for both."""
+"""Defines networks. The same types describe cluster networks (overlay) and node-local ones (bridge, host, none)."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from msgspec import UNSET, UnsetType, field
 from common.model.base import EPOCH, EngineSpec, Object, Spec
 
 _MAX_UINT64 = (1 << 64) - 1
-ENCRYPTED = "encrypted"  # the option, whatever its value
+ENCRYPTED = "encrypted"  # driver option; its value is ignored
 
 
 class IPAMPool(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
-    """One subnet in CIDR form; `ip_range` limits what is given out; `auxiliary_addresses` are kept free, by name."""
+    """Describes one CIDR subnet. `ip_range` limits dynamic allocation, and `auxiliary_addresses` are reserved by name."""
 
     subnet: str = ""
     ip_range: str = field(default="", name="IPRange")
@@ -31,7 +31,7 @@ class IPAM(EngineSpec, frozen=True, kw_only=True):
 
 
 class NetworkSpec(EngineSpec, frozen=True, kw_only=True):
-    """The body of POST /networks/create."""
+    """Holds the body of POST /networks/create."""
 
     name: str
     check_duplicate: bool = False
@@ -50,7 +50,7 @@ class NetworkSpec(EngineSpec, frozen=True, kw_only=True):
 
 
 class Network(Object, frozen=True, kw_only=True):
-    """`ipam` is complete: what the user gave with what the allocator chose. `vni`: the VXLAN id of an overlay network."""
+    """Stores a network. `ipam` combines the user's settings with the allocator's choices. `vni` is an overlay network's VXLAN ID."""
 
     spec: NetworkSpec
     ipam: IPAM = field(default_factory=IPAM, name="IPAM")
@@ -68,7 +68,7 @@ class PeerInfo(Spec, frozen=True, kw_only=True):
 
 
 class EndpointResource(EngineSpec, frozen=True, kw_only=True):
-    """A container on a network, as GET /networks/{id} lists it."""
+    """Describes a container on a network in GET /networks/{id}."""
 
     name: str = ""
     endpoint_id: str = ""
@@ -78,7 +78,7 @@ class EndpointResource(EngineSpec, frozen=True, kw_only=True):
 
 
 class SubnetStatus(EngineSpec, frozen=True, kw_only=True):
-    """Of one subnet: how many addresses are taken or reserved, and how many can still be given out."""
+    """Counts a subnet's used or reserved addresses, and those still available."""
 
     ips_in_use: int = field(name="IPsInUse")
     dynamic_ips_available: int = field(name="DynamicIPsAvailable")
@@ -97,7 +97,7 @@ def network_status(pools: Iterable[AddressPool]) -> NetworkStatus:
 
 
 def _subnet_status(pool: AddressPool) -> SubnetStatus:
-    """Numbers end where Docker's do: at 64 bits."""
+    """Count addresses, capped at 64 bits as in Docker."""
     low, high = int(pool.range.network_address), int(pool.range.broadcast_address)
     inside = sum(low <= number <= high for number in pool.taken)
     return SubnetStatus(
@@ -106,7 +106,7 @@ def _subnet_status(pool: AddressPool) -> SubnetStatus:
 
 
 class AddressPool(Protocol):
-    """The addresses of a subnet. `taken` are numbers, `range` is what addresses are given out of."""
+    """Exposes a subnet's allocation state. `range` is the allocatable range, and `taken` holds the used addresses as integers."""
 
     @property
     def subnet(self) -> IPv4Network | IPv6Network: ...
@@ -119,7 +119,7 @@ class AddressPool(Protocol):
 
 
 class NetworkInspect(EngineSpec, frozen=True, kw_only=True):
-    """The answer of GET /networks and GET /networks/{id}."""
+    """Holds the response of GET /networks and GET /networks/{id}."""
 
     name: str
     id: str = field(name="Id")

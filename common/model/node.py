@@ -1,4 +1,4 @@
-"""Nodes and the cluster itself."""
+"""Defines nodes and the cluster object."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from common.model.web import WebConfig
 
 
 class NodeSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """`role`: worker or manager; `availability`: active, pause, drain."""
+    """Holds a node's settings. `role` is worker or manager, and `availability` is active, pause or drain."""
 
     name: str = ""
     labels: dict[str, str] = {}
@@ -47,9 +47,9 @@ class TLSInfo(Spec, frozen=True, kw_only=True):
 
 
 class WireGuard(Spec, frozen=True, kw_only=True):
-    """How a node takes in what is encrypted: the UDP port at its data path, and its public keys, in base64 as `wg` shows them.
+    """Holds a node's WireGuard UDP port on its data path address, and its base64 public keys.
 
-    `next_key` will be used soon, so that others may know it by then.
+    `next_key` is announced before it is used, so that peers already know it.
     """
 
     key: str
@@ -58,19 +58,24 @@ class WireGuard(Spec, frozen=True, kw_only=True):
 
 
 class NodeDescription(Spec, frozen=True, kw_only=True):
-    """What a worker says of itself when its session starts, and again when it changes.
+    """Holds what a worker reports about itself at the start of a session and on every change.
 
-    `data_path`: the address at which it takes in the cluster's networks, empty where it is a cluster of its own. `shows_clients`: its
-    tasks see the clients of published ports as they are, by whatever node they came in. `peers`: host:port at which other nodes may fetch
-    blobs from it, empty where it serves none. `subnets`: those that its machine is in, `own_subnets`: those of its own networks.
-    `taken_ports`: ports of services that programs of its machine have ("22/tcp"): it does not lead to the services there. `known_keys`:
-    digests of the cluster's keys that it holds, as a manager. `wireguard` is None where the node knows nothing of encrypted networks.
-    `task_fields`: what it knows of tasks that Docker does not (common/model/beyond.py). `removed_volumes`: ids of the Volumes that it has
-    removed, or never had. `volumes`: names of those that are there, None where it does not tell: an earlier release, or one with very
-    many. `volume_stacks`: whose they are. `volume_marks`: of those with driver options, by name, how these are known again (common/ids.py);
-    None where it does not tell. `open`: managers' nodes reach all of its containers, not those of tasks alone. `web`: why it does not lead
-    to web addresses, in a sentence; "" where it does, or need not. `raw_refusals`: why HAProxy does not take raw lines, by web address.
-    `room`: about how many bytes copies of volumes may take there; None where it does not tell.
+    - `data_path`: the address for overlay traffic; empty on a standalone node.
+    - `shows_clients`: its tasks see the real client address on published ports, whichever node the connection entered through.
+    - `peers`: the host:port at which it serves blobs to other nodes, if it does.
+    - `subnets`, `own_subnets`: the subnets of the host, and those of its local networks.
+    - `taken_ports`: service ports such as `22/tcp` that host processes use, so the node does not route them to the services.
+    - `known_keys`: the digests of the cluster keys that it holds as a manager.
+    - `wireguard`: None if it does not support encrypted networks.
+    - `task_fields`: the features that it supports (common/model/beyond.py).
+    - `removed_volumes`: the IDs of the Volumes that it has removed or never had.
+    - `volumes`: its volume names; None for an earlier release or if there are too many. `volume_stacks`: the stacks that own
+      them.
+    - `volume_marks`: a fingerprint of each volume's driver options, by name (common/ids.py); None if not reported.
+    - `open`: manager nodes can access all of its containers, not only those of tasks.
+    - `web`: the error that keeps its proxy from serving routes, if any.
+    - `raw_refusals`: HAProxy's error for each route whose raw lines it rejects.
+    - `room`: the approximate free space for volume replicas, in bytes; None if not reported.
     """
 
     hostname: str = ""
@@ -98,7 +103,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
 
 
 class NodeStatus(Spec, frozen=True, kw_only=True):
-    """`state`: unknown, down, ready, disconnected."""
+    """Holds a node's status. `state` is unknown, down, ready or disconnected."""
 
     state: str = "unknown"
     message: str = ""
@@ -112,7 +117,7 @@ class ManagerStatus(Spec, frozen=True, kw_only=True):
 
 
 class AttachedContainer(Spec, frozen=True, kw_only=True):
-    """A user's container of this node on a network of the cluster. Addresses have their prefix length; `names` answer there."""
+    """Describes a standalone container on a cluster network. `addresses` include the prefix length, and `names` are its DNS names."""
 
     container_id: str
     network_id: str
@@ -121,13 +126,15 @@ class AttachedContainer(Spec, frozen=True, kw_only=True):
 
 
 class Node(Object, frozen=True, kw_only=True):
-    """`guests` is written by the manager that gives addresses to them (manager/api/guests.py). `attachments`, by the allocator:
-    the node's own addresses, by which published ports reach tasks on other nodes.
+    """Stores a node.
 
-    `manages` and `demoted_at` (manager/loops/roles.py) tell a manager that was demoted from one that a manager which is behind
-    does not know as such yet. `certified_until`: the end of the newest certificate that it was given, EPOCH where nobody noted it
-    (manager/api/ca.py). `instance` is of the run of the node's daemon that had the last session: another one may be
-    another machine with the same identity. `respecified_at`: the object's version that the last change of `spec` by a user saw.
+    - `guests`: its attached containers, written by the manager that allocates their addresses (manager/api/guests.py).
+    - `attachments`: the node's own addresses, set by the allocator, through which published ports reach tasks on other nodes.
+    - `manages`, `demoted_at`: distinguish a demoted manager from one whose promotion a lagging manager has not seen yet
+      (manager/loops/roles.py).
+    - `certified_until`: the expiry of its newest certificate, or EPOCH if it was not recorded (manager/api/ca.py).
+    - `instance`: the daemon run that had the last session. A different value may mean another machine with the same identity.
+    - `respecified_at`: the object version on which the last user change to `spec` was based.
     """
 
     spec: NodeSpec = NodeSpec()
@@ -183,7 +190,7 @@ class TaskDefaults(Spec, frozen=True, kw_only=True):
 
 
 class ClusterSpec(Spec, frozen=True, kw_only=True):
-    """Docker's SwarmSpec."""
+    """Corresponds to Docker's SwarmSpec."""
 
     name: str = "default"
     labels: dict[str, str] = {}
@@ -196,24 +203,24 @@ class ClusterSpec(Spec, frozen=True, kw_only=True):
 
 
 class JoinSecrets(Spec, frozen=True, kw_only=True):
-    """The secret parts of the join tokens, sealed by the cluster's Vault."""
+    """Holds the secret parts of the join tokens, encrypted by the Vault."""
 
     worker: bytes = b""
     manager: bytes = b""
 
 
 class JoinTokens(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """As clients see them; none where nobody can join."""
+    """Holds the join tokens as shown to clients. They are empty if the cluster does not accept joins."""
 
     worker: str = ""
     manager: str = ""
 
 
 class RootCA(Spec, frozen=True, kw_only=True):
-    """A root that issues nodes' certificates. Never leaves the managers.
+    """Holds a root CA that issues node certificates. It never leaves the managers.
 
-    `sealed_key` is its private key as the cluster's Vault keeps it, empty where an external CA signs. `cross_signed` is the same
-    root signed by the one before it: nodes that know only that one get there by it.
+    `sealed_key` is its private key, encrypted by the Vault, or empty if an external CA signs. `cross_signed` is this root signed
+    by the previous one, for nodes that trust only the previous root.
     """
 
     certificate: str
@@ -222,28 +229,26 @@ class RootCA(Spec, frozen=True, kw_only=True):
 
 
 class RootRotation(Spec, frozen=True, kw_only=True):
-    """The root to come. `issuing`: all nodes trust it, and it issues; before that they only learn of it."""
+    """Holds the next root CA. It is first distributed, and starts `issuing` once all nodes trust it."""
 
     root: RootCA
     issuing: bool = False
 
 
 class Cluster(Object, frozen=True, kw_only=True):
-    """`implicit`: made by a first start, not by a user's `swarm init`, which then succeeds once.
+    """Stores cluster-wide settings and state.
 
-    `key`: the digest of the cluster's key, by which all is sealed; empty: the first one. `next_key`: that of the one which takes over
-    (manager/loops/key_rotation.py). The keys themselves are with the managers alone.
-
-    `homes`: volumes of all services have homes, not only those of `shoal up`.
-
-    `rebalances`: tasks move by themselves when a node has come. `rebalancing`: they do, from this moment on; None once all are at rest.
-
-    `network_keys` counts how often a user asked for new keys of encrypted networks.
-
-    `removed_nodes` were removed while their certificates were still good: id → when those are over (manager/ca/removal.py);
-    `removed_at`: when that was, of those that went a moment ago. `grant_salt` makes the keys of grants others than former managers
-    know (common/grants.py).
-    `tls_info.trust_root` is what nodes have to trust: the root's certificate and, while another one takes over, both.
+    - `implicit`: the cluster was created on first start, not by `swarm init`, which therefore still succeeds once.
+    - `key`, `next_key`: the digests of the current cluster key (empty for the initial one) and of its successor
+      (manager/loops/key_rotation.py). Only managers hold the keys themselves.
+    - `homes`: volumes of all services get placements, not only those deployed by `shoal up`.
+    - `rebalances`: tasks are rebalanced automatically when a node becomes available.
+    - `rebalancing`: the start of the running rebalance, or None once it has finished.
+    - `network_keys`: the number of requested key rotations for encrypted networks.
+    - `removed_nodes`: the certificate expiry of each node that was removed with a valid certificate (manager/ca/removal.py).
+    - `removed_at`: the removal time of recently removed nodes.
+    - `grant_salt`: keeps former managers from deriving current grant keys (common/grants.py).
+    - `tls_info.trust_root`: the root certificate that nodes must trust, or both roots during a rotation.
     """
 
     spec: ClusterSpec = ClusterSpec()
@@ -252,9 +257,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     default_addr_pool: list[str] = field(default_factory=lambda: ["10.0.0.0/8"])
     subnet_size: int = 24
     join_secrets: JoinSecrets = JoinSecrets()
-    unlock_key: bytes = (
-        b""  # what managers' keys are sealed with on disk, itself sealed by the Vault; empty without autolock
-    )
+    unlock_key: bytes = b""  # encrypts managers' keys on disk, itself encrypted by the Vault; empty without autolock
     root_ca: RootCA | None = None
     root_rotation: RootRotation | None = None
     removed_nodes: dict[str, datetime] = {}

@@ -1,4 +1,4 @@
-"""Receivers: where messages go when something fails or heals, and what each of them was told."""
+"""Defines receivers of notifications about failures and recoveries, and their delivery state."""
 
 from __future__ import annotations
 
@@ -9,8 +9,11 @@ from common.model.service import SECOND
 
 
 class ReceiverSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """`form`: webhook, slack, ntfy or mail. `topics`: none for all. `stacks`: where there are some, only their services are told of.
-    `after`: so long a fault lasts before it is told, in nanoseconds."""
+    """Configures a receiver. `form` is webhook, slack, ntfy or mail.
+
+    `topics` and `stacks` filter alerts if they are not empty. `after` is how long an alert must last before it is sent, in
+    nanoseconds.
+    """
 
     name: str = ""
     form: str = ""
@@ -20,8 +23,11 @@ class ReceiverSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
 
 class Alert(Spec, frozen=True, kw_only=True):
-    """`about`: the service's or the node's name, empty where it is about the cluster. `level` is a Finding's (common/checkup.py).
-    `told`: it was in a message that arrived. `end`: what is to be told of its end, empty while it lasts."""
+    """Describes an alert.
+
+    `about` is the name of a service or node, or empty for the cluster. `level` is as in Finding (common/checkup.py). `told` is
+    set once a notification about it was delivered. `end` is the resolution text, which is empty while the alert is active.
+    """
 
     topic: str
     about: str = ""
@@ -39,10 +45,12 @@ class Alert(Spec, frozen=True, kw_only=True):
 
 
 class Receiver(Object, frozen=True, kw_only=True):
-    """`server` is what may be shown of its address, which is in `sealed` with its password (manager/notices/target.py).
+    """Stores a receiver.
 
-    `faults`, by their keys: those that it was told of, or is to be told of. `trouble`: why the last message did not arrive, and
-    `failing_since` when that began. The leader alone writes them.
+    Its URL and password are encrypted in `sealed` (manager/notices/target.py), and `server` is the displayable part.
+
+    `faults` holds its sent and pending alerts by key. `trouble` is the last delivery error, and `failing_since` is when delivery
+    started failing. Only the leader writes these three fields.
     """
 
     spec: ReceiverSpec

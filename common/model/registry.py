@@ -1,8 +1,7 @@
-"""What the cluster's registry keeps in the store: tags, manifests and blobs of repositories, and which nodes keep the bytes.
+"""Defines the metadata of the cluster's registry: tags, manifests and blobs, and the nodes that hold their data.
 
-Bytes are never here: a manifest's lie beside the layers, in the nodes' content stores, by their sha256: that is the `content` of
-a manifest or blob, whose own digest may be by another algorithm. Ids are made of what an object is about, so that one thing is
-never there twice.
+The data itself, including that of manifests, is in the nodes' content stores. `content` is its sha256 digest, which can differ
+from `digest` if that uses another algorithm. IDs are derived from what an object describes, which prevents duplicates.
 """
 
 from __future__ import annotations
@@ -11,12 +10,12 @@ from datetime import datetime
 
 from common.model.base import EPOCH, Object, Spec
 
-MAX_MANIFEST = 4 << 20  # bytes, what the distribution specification asks for at least
-MAX_REFERENCES = 4096  # that one manifest may name: they are in the store, and one entry of its log is small
+MAX_MANIFEST = 4 << 20  # bytes; the minimum that the distribution spec requires
+MAX_REFERENCES = 4096  # per manifest; keeps store log entries small
 
 
 class RegistryTag(Object, frozen=True, kw_only=True):
-    """`digest` is the manifest that the tag means, `node` the one that pushed it last, empty where the image is another registry's."""
+    """Maps a tag to a manifest `digest`. `node` pushed it last, and is empty for an image cached from another registry."""
 
     repository: str
     tag: str
@@ -25,9 +24,9 @@ class RegistryTag(Object, frozen=True, kw_only=True):
 
 
 class RegistryManifest(Object, frozen=True, kw_only=True):
-    """`blobs` and `children` are digests of what the manifest names in its repository: config and layers, or manifests of an index.
+    """Stores a manifest. `blobs` are the digests of its config and layers, and `children` those of an index's manifests.
 
-    `subject` is the digest of the manifest that this one is about, `artifact_type` what it then is called in a list of referrers.
+    `subject` is the digest of the manifest that it refers to, and `artifact_type` is its type in that manifest's referrers list.
     """
 
     repository: str
@@ -42,9 +41,9 @@ class RegistryManifest(Object, frozen=True, kw_only=True):
 
 
 class RegistryBlob(Object, frozen=True, kw_only=True):
-    """A blob in a repository, by the digest that it was pushed under.
+    """Stores a blob of a repository under the digest it was pushed with.
 
-    `idle_since`: when something last began to be that may name it; it is collected some time later if nothing does.
+    If nothing references the blob, it is garbage collected a grace period after `idle_since`.
     """
 
     repository: str
@@ -55,9 +54,9 @@ class RegistryBlob(Object, frozen=True, kw_only=True):
 
 
 class RegistryContent(Object, frozen=True, kw_only=True):
-    """Some bytes, whatever repositories they are in; the id is their sha256 digest.
+    """Tracks the replicas of one piece of content across all repositories. The ID is its sha256 digest.
 
-    `holders` are nodes that said they have them durably, `wanted` those that are to keep them (manager/loops/copies.py).
+    `holders` are the nodes that reported storing it durably, and `wanted` are those that should (manager/loops/copies.py).
     """
 
     size: int
@@ -66,7 +65,7 @@ class RegistryContent(Object, frozen=True, kw_only=True):
 
 
 class RegistryConfig(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """`copies`: on how many nodes each blob is kept. `patience`: seconds that a node may be down before others take its part."""
+    """Configures replication. `copies` is the replica count, and `patience` is the seconds a node may be down before it is replaced."""
 
     copies: int = 2
     patience: int = 60
@@ -77,5 +76,5 @@ def tag_id(repository: str, tag: str) -> str:
 
 
 def repository_object_id(repository: str, digest: str) -> str:
-    """The id of a manifest or blob."""
+    """Return the ID of a manifest or blob."""
     return f"{repository}@{digest}"

@@ -1,4 +1,4 @@
-"""Secrets, configs and cluster volumes. `data` is base64 in JSON and raw bytes in MessagePack."""
+"""Defines secrets, configs and cluster volumes. `data` is base64 in JSON and raw bytes in MessagePack."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ MAX_CONFIG = 1000 * 1024
 
 
 class SecretSpec(Spec, frozen=True, kw_only=True):
-    """`data` is empty in every answer of the API."""
+    """Describes a secret. `data` is always empty in API responses."""
 
     name: str = ""
     labels: dict[str, str] = {}
@@ -20,7 +20,7 @@ class SecretSpec(Spec, frozen=True, kw_only=True):
 
 
 class Secret(Object, frozen=True, kw_only=True):
-    """`pending_delete`: it goes as soon as no service can need it any more."""
+    """Stores a secret. With `pending_delete`, it is removed as soon as no service can need it."""
 
     spec: SecretSpec
     pending_delete: bool = False
@@ -34,7 +34,7 @@ class ConfigSpec(Spec, frozen=True, kw_only=True):
 
 
 class Config(Object, frozen=True, kw_only=True):
-    """`pending_delete`: as of a Secret."""
+    """Stores a config. With `pending_delete`, it is removed as soon as no service can need it."""
 
     spec: ConfigSpec
     pending_delete: bool = False
@@ -47,6 +47,6 @@ class VolumeSpec(Spec, frozen=True, kw_only=True):
 
 
 class Volume(Object, frozen=True, kw_only=True):
-    """A volume that is to go from every node that has it; there until all have said so."""
+    """Requests the removal of a volume from all nodes, and exists until all have confirmed it."""
 
     spec: VolumeSpec

@@ -1,4 +1,4 @@
-"""Services: what a user asks for. Swarm's ServiceSpec; durations in nanoseconds, memory in bytes, CPUs in 1e-9 CPU."""
+"""Defines services, following Swarm's ServiceSpec. Durations are in nanoseconds, memory in bytes and CPUs in billionths."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ class DNSConfig(Spec, frozen=True, kw_only=True):
 
 
 class Hook(Spec, frozen=True, kw_only=True):
-    """A command that runs in the container, by default as its own process does."""
+    """Describes a command to run in the container. Unset fields default to those of the main process."""
 
     command: list[str] = []
     user: str = ""
@@ -82,11 +82,11 @@ class Hook(Spec, frozen=True, kw_only=True):
     env: list[str] = []
 
 
-REPLACE, CONTINUE = "replace", "continue"  # what becomes of an unhealthy task
+REPLACE, CONTINUE = "replace", "continue"  # values of ContainerSpec.on_unhealthy
 
 
 class TaskDeviceRequest(DeviceRequest, frozen=True, kw_only=True):
-    """Without nulls: nodes and stored services of earlier versions have none here."""
+    """Requests devices without null fields, which nodes and stored services from earlier releases do not have."""
 
     device_ids: list[str] = field(default_factory=list, name="DeviceIDs")
     capabilities: list[list[str]] = []
@@ -94,13 +94,18 @@ class TaskDeviceRequest(DeviceRequest, frozen=True, kw_only=True):
 
 
 class ContainerSpec(Spec, frozen=True, kw_only=True):
-    """The container of a task. `command` replaces the entrypoint, `args` the command; templates in hostname, env and mounts.
+    """Describes a task's container.
 
-    From `domainname` on they are Shoal's own, as common/model/beyond.py lists them, with the meaning of the same fields of ContainerConfig
-    and HostConfig. `container_name` is of the newest task that was started on a node. `pull_policy`: always asks the registry for each
-    task, never takes what the node has, and "" or missing asks where it has nothing. `on_change`: the signal that tasks get where
-    nothing but the content of their secrets and configs has changed, instead of being replaced. `on_unhealthy`: replace, continue, or ""
-    for what the service's kind does (common/compose/unhealthy.py).
+    `command` overrides the entrypoint and `args` the command. Hostname, env and mounts can use templates.
+
+    The fields from `domainname` on are Shoal extensions (common/model/beyond.py) and mean the same as in ContainerConfig and
+    HostConfig, except for these:
+
+    - `container_name`: given to the most recently started task on each node.
+    - `pull_policy`: `always` checks the registry for every task, `never` uses only local images, and `missing` or "" pulls if
+      needed.
+    - `on_change`: a signal to send instead of replacing tasks when only the data of their secrets and configs changes.
+    - `on_unhealthy`: replace, continue, or "" for the service's default (common/compose/unhealthy.py).
     """
 
     image: str = ""
@@ -134,7 +139,7 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     domainname: str = ""
     privileged: bool = False
     devices: list[DeviceMapping] = []
-    security_opt: list[str] = []  # beside `privileges`, which knows less
+    security_opt: list[str] = []  # options that `privileges` cannot express
     shm_size: int = 0
     ipc_mode: str = ""
     pid_mode: str = field(default="", name="PidMode")
@@ -158,7 +163,7 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     blkio_device_read_iops: list[ThrottleDevice] = field(default_factory=list, name="BlkioDeviceReadIOps")
     blkio_device_write_iops: list[ThrottleDevice] = field(default_factory=list, name="BlkioDeviceWriteIOps")
     oom_kill_disable: bool | None = None
-    links: list[str] = []  # "db:database": another name that the service db has for these tasks alone
+    links: list[str] = []  # "db:database" is an alias for service db that only these tasks see
     container_name: str = ""
     pull_policy: str = ""
     post_start: list[Hook] = []
@@ -191,7 +196,7 @@ class ResourceRequirements(Spec, frozen=True, kw_only=True):
 
 
 class TaskRestartPolicy(Spec, frozen=True, kw_only=True):
-    """`condition`: none, on-failure, any (the default)."""
+    """Controls task restarts. `condition` is none, on-failure or any."""
 
     condition: str = "any"
     delay: int | None = None  # default 5 s
@@ -208,14 +213,14 @@ class PlacementPreference(Spec, frozen=True, kw_only=True):
 
 
 class NodePin(Spec, frozen=True, kw_only=True):
-    """The one node that will do, and why, as a user reads it: "./data is a folder of node laptop"."""
+    """Pins a service to one node. `reason` is shown to users."""
 
     node_id: str = ""
     reason: str = ""
 
 
 class Placement(Spec, frozen=True, kw_only=True):
-    """`pinned` is Shoal's own."""
+    """Constrains scheduling. `pinned` is a Shoal extension."""
 
     constraints: list[str] = []
     preferences: list[PlacementPreference] = []
@@ -225,13 +230,13 @@ class Placement(Spec, frozen=True, kw_only=True):
 
 
 class NetworkAttachmentConfig(Spec, frozen=True, kw_only=True):
-    target: str = ""  # name or id; an id once the service is stored
+    target: str = ""  # name or ID; always an ID once stored
     aliases: list[str] = []
     driver_opts: dict[str, str] = {}
-    ipv4_address: str = field(default="", name="IPv4Address")  # Shoal's own, for services of one task
+    ipv4_address: str = field(default="", name="IPv4Address")  # extension, for single-task services
     ipv6_address: str = field(default="", name="IPv6Address")
-    gw_priority: int = 0  # Shoal's own: the network with the highest has the default route
-    mac_address: str = ""  # Shoal's own, for services of one task
+    gw_priority: int = 0  # extension: the highest provides the default route
+    mac_address: str = ""  # extension, for single-task services
 
 
 class TaskSpec(Spec, frozen=True, kw_only=True):
@@ -272,7 +277,10 @@ class ServiceMode(Spec, frozen=True, kw_only=True):
 
 
 class UpdateConfig(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """`failure_action`: pause, continue, rollback; `order`: stop-first, start-first; `parallelism` 0: all at once."""
+    """Configures a rolling update or rollback.
+
+    `failure_action` is pause, continue or rollback. `order` is stop-first or start-first. A `parallelism` of 0 is unlimited.
+    """
 
     parallelism: Unsigned = 1
     delay: int = 0
@@ -283,19 +291,21 @@ class UpdateConfig(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
 
 class Canary(Spec, frozen=True, kw_only=True):
-    """So many `tasks` get an update first. The others follow after `quiet` nanoseconds in which none of these fails; 0: once somebody has
-    approved it."""
+    """Updates this many `tasks` first. The rest follow after `quiet` nanoseconds without a failure, or on approval if `quiet` is 0."""
 
     tasks: Unsigned = 0
     quiet: int = 0
 
 
 class PortConfig(Spec, frozen=True, kw_only=True):
-    """`publish_mode`: ingress (every node, balanced) or host (the task's node). `published_port` 0: chosen by the allocator.
+    """Publishes a port. `publish_mode` is ingress (load balanced on every node) or host (only on the task's node).
 
-    Beyond Docker, in host mode: `host_ip`, the one address of the node at which the port is open. In ingress mode: `policy` local leads
-    to tasks of the node that was asked only, whose number a load balancer may ask at `health_port` (0: chosen by the allocator).
-    `proxy_protocol`, v1 or v2: each connection begins by telling the task who the client is.
+    The allocator assigns `published_port` and `health_port` if they are 0. These fields are Shoal extensions:
+
+    - `host_ip` (host mode): the node address to listen on.
+    - `policy` (ingress mode): `local` routes only to tasks on the receiving node, whose count load balancers can query at
+      `health_port`.
+    - `proxy_protocol`: v1 or v2, to pass the client address to the task in a PROXY protocol header.
     """
 
     name: str = ""
@@ -315,8 +325,11 @@ class EndpointSpec(Spec, frozen=True, kw_only=True):
 
 
 class Dependency(Spec, frozen=True, kw_only=True):
-    """Another service of the same stack, by its name there. `condition`: started, healthy or completed. `restart`: new tasks follow
-    whenever the other one was updated. One that is not `required` may be missing."""
+    """Declares a dependency on another service, by its name in the same stack.
+
+    `condition` is started, healthy or completed. With `restart`, tasks are replaced whenever the dependency is updated. A
+    dependency that is not `required` may be missing.
+    """
 
     service: str = ""
     condition: str = "started"
@@ -325,11 +338,17 @@ class Dependency(Spec, frozen=True, kw_only=True):
 
 
 class Autoscale(Spec, frozen=True, kw_only=True):
-    """From `min` to `max` tasks, as many as the load needs (manager/autoscale). `cpu` and `memory`: percent of what each task reserves, or
-    else of its limit, or else of one processor, that they should use on average; 0 says nothing. `url`: says a number, for each
-    `per_task` of which there should be a task; it is an HTTP address on the service's own networks, or of each task itself (localhost).
-    `metric`: which one for Prometheus it is. `down_after`: for so long must fewer tasks be enough before some end, in nanoseconds.
-    With `min` 0, a request to one of the service's web addresses brings a task, too."""
+    """Scales a service between `min` and `max` tasks according to its load (manager/autoscale).
+
+    - `cpu`, `memory`: the target average usage, in percent of a task's reservation, or else its limit, or else one CPU. 0
+      disables it.
+    - `url`: an HTTP endpoint that returns a number, on the service's networks or on each task's localhost.
+    - `metric`: the Prometheus metric to read from `url`.
+    - `per_task`: how much of that number one task should handle.
+    - `down_after`: how long fewer tasks must suffice before scaling down, in nanoseconds.
+
+    If `min` is 0, a request to one of the service's routes also starts a task.
+    """
 
     min: Unsigned = 1
     max: Unsigned = 1
@@ -346,8 +365,11 @@ OVERLAPS = ("allow", FORBID, REPLACE_RUN)
 
 
 class Schedule(Spec, frozen=True, kw_only=True):
-    """When a job runs. `cron` is in the notation of cron, `timezone` a name such as Europe/Berlin ("": UTC). `overlap`: what becomes of a
-    run whose time comes while another one goes on; "" is allow. `start_deadline`: how late a missed run may start; 0: however late."""
+    """Schedules a job with a `cron` expression. `timezone` is a name such as Europe/Berlin, and defaults to UTC.
+
+    `overlap` is the policy for a run that is due while another is active, and defaults to allow. `start_deadline` is how late a
+    missed run may start; 0 is unlimited.
+    """
 
     cron: str = ""
     timezone: str = ""
@@ -356,12 +378,17 @@ class Schedule(Spec, frozen=True, kw_only=True):
 
 
 class ServiceSpec(Spec, frozen=True, kw_only=True):
-    """Shoal's own are `depends_on`, what new tasks wait for at the first start and at updates (manager/state/dependencies.py),
-    `confined`: fields that Docker's clients do not show may come from a user with the role deploy, and `web`, its web addresses:
-    with those of its labels they are in common/webaddresses.py. `one_by_one`: replicas come one after another, and go in reverse
-    (manager/loops/turns.py). `canary`: how an update begins. `autoscale`: the number of replicas follows the load (manager/autoscale).
-    `traefik`: labels of Traefik count among the web addresses. Managers alone set it, as the cluster's setting is
-    (manager/state/labels.py). `schedule`: a job runs at these times, and not because it was created or updated."""
+    """Describes a service. These fields are Shoal extensions:
+
+    - `depends_on`: what new tasks wait for on the first start and on updates (manager/state/dependencies.py).
+    - `confined`: fields that Docker's clients do not show may have been set by a user with the deploy role.
+    - `web`: its routes. common/webaddresses.py combines them with those from labels.
+    - `one_by_one`: replicas start in order and stop in reverse order (manager/loops/turns.py).
+    - `canary`: the first phase of an update.
+    - `autoscale`: scales replicas with the load (manager/autoscale).
+    - `traefik`: Traefik labels also define routes. Only managers set it, from the cluster setting (manager/state/labels.py).
+    - `schedule`: the job runs at these times instead of on creation and update.
+    """
 
     name: str = ""
     labels: dict[str, str] = {}
@@ -369,7 +396,7 @@ class ServiceSpec(Spec, frozen=True, kw_only=True):
     mode: ServiceMode = ServiceMode()
     update_config: UpdateConfig | None = None
     rollback_config: UpdateConfig | None = None
-    networks: list[NetworkAttachmentConfig] = []  # deprecated by Docker: empty or the same as in task_template
+    networks: list[NetworkAttachmentConfig] = []  # deprecated by Docker; empty or equal to task_template.networks
     endpoint_spec: EndpointSpec | None = None
     depends_on: list[Dependency] = []
     confined: bool = False
@@ -387,7 +414,7 @@ class VirtualIP(Spec, frozen=True, kw_only=True):
 
 
 class Endpoint(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """What the allocator gave: `ports` with their published numbers, one VIP per network."""
+    """Holds the allocator's results: the assigned published ports and one VIP per network."""
 
     spec: EndpointSpec = EndpointSpec()
     ports: list[PortConfig] = []
@@ -395,7 +422,7 @@ class Endpoint(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
 
 class UpdateStatus(Spec, frozen=True, kw_only=True):
-    """`state`: updating, paused, completed, rollback_started, rollback_paused, rollback_completed."""
+    """Tracks an update. `state` is updating, paused, completed, rollback_started, rollback_paused or rollback_completed."""
 
     state: str
     started_at: datetime | None = None
@@ -404,8 +431,10 @@ class UpdateStatus(Spec, frozen=True, kw_only=True):
 
 
 class CanaryState(Spec, frozen=True, kw_only=True):
-    """An update that its canary alone has so far. `before`: the number of the version that the other tasks keep. `asked_at`: since when it
-    waits for somebody's approval."""
+    """Tracks an update in its canary phase.
+
+    `before` is the spec version of the other tasks, and `asked_at` is when approval was requested.
+    """
 
     before: int
     since: datetime
@@ -413,10 +442,12 @@ class CanaryState(Spec, frozen=True, kw_only=True):
 
 
 class JobRun(Spec, frozen=True, kw_only=True):
-    """One run of a job, of which `number` is the iteration; 0 where none began: `state` is skipped then, and `err` says why.
+    """Records one run of a job.
 
-    `state`: running, complete, failed, stopped or skipped. `due`: the time in the schedule, None where somebody asked for the run.
-    `args`: instead of the service's own. `spec_version`: of the tasks."""
+    `number` is the job iteration. It is 0 for a skipped run, whose reason is in `err`. `state` is running, complete, failed,
+    stopped or skipped. `due` is the scheduled time, or None for a manual run. `args` override the service's, and `spec_version`
+    is that of the run's tasks.
+    """
 
     number: int = 0
     state: str = ""
@@ -430,7 +461,7 @@ class JobRun(Spec, frozen=True, kw_only=True):
 
 
 class JobStatus(Spec, frozen=True, kw_only=True):
-    """Shoal's own are `runs`, oldest first, of jobs with a schedule or that somebody ran again (manager/state/runs.py), and `next_run`."""
+    """Tracks a job. `next_run` and `runs` are extensions; `runs` lists scheduled and manual runs, oldest first (manager/state/runs.py)."""
 
     job_iteration: Version = Version()
     last_execution: datetime | None = None
@@ -439,7 +470,7 @@ class JobStatus(Spec, frozen=True, kw_only=True):
 
 
 class ScalingStatus(Spec, frozen=True, kw_only=True):
-    """The last change of the number of tasks by load: when, from which number, and why. `trouble`: why there is none at present."""
+    """Records the last autoscaling change: its time, the previous replica count and the reason. `trouble` is why scaling is blocked."""
 
     at: datetime | None = None
     before: int = 0
@@ -448,15 +479,21 @@ class ScalingStatus(Spec, frozen=True, kw_only=True):
 
 
 class Service(Object, frozen=True, kw_only=True):
-    """`spec_version` numbers the task template (with the host-mode ports): it changes when a new one needs new tasks, and
-    an old number returns with its template (rollback). Tasks name it instead of copying the spec; templates that tasks
-    may still run are kept in `past_templates` by their number. manager/state/specs.py is the only reader and writer of both.
-    `respecified_at`: the object's version that the last change of `spec` saw; a client that has seen a later one knows it.
-    `scaled_at`: the same of the last change by load, of which `scaling` tells.
-    `cleared`: the turn (manager/state/slots.py) whose dependencies were met; `followed`: the turns of those with `restart` at that time.
-    `stopped`: somebody wants no tasks for now, whatever the spec says; a new spec ends that.
-    `trial`: manager/state/trials.py is its only writer.
-    `account`: for the image's registry, sealed by the Vault, with `previous_account` for `previous_spec`; neither is ever shown."""
+    """Stores a service.
+
+    `spec_version` identifies the task template, including host-mode ports. It changes when a new template requires new tasks, and
+    a rollback restores the old number. Tasks reference it instead of copying the spec, and `past_templates` keeps the templates
+    that tasks may still run. Only manager/state/specs.py reads and writes these two fields.
+
+    - `respecified_at`: the object version on which the last change to `spec` was based. A client with a later version has seen
+      that change.
+    - `scaled_at`: the same for the last autoscaling change, which `scaling` describes.
+    - `cleared`: the (spec version, job iteration) whose dependencies have been met (manager/state/slots.py).
+    - `followed`: the same pair for each dependency with `restart`, as of that time.
+    - `stopped`: a user has stopped all tasks, regardless of the spec. A new spec clears it.
+    - `trial`: the canary state, written only by manager/state/trials.py.
+    - `account`, `previous_account`: registry credentials for `spec` and `previous_spec`, encrypted by the Vault and never shown.
+    """
 
     spec: ServiceSpec
     previous_spec: ServiceSpec | None = None

@@ -1,4 +1,4 @@
-"""Parts that containers and services share: mounts, health checks, ulimits, platforms."""
+"""Defines the types that containers and services share: mounts, health checks, ulimits and platforms."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ class Platform(Spec, frozen=True, kw_only=True):
 
 
 class HealthConfig(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
-    """`test`: [] inherits the image's, ["NONE"] disables, ["CMD", …] or ["CMD-SHELL", text]. Durations in nanoseconds, 0 inherits."""
+    """Configures a health check. Durations are in nanoseconds, and 0 inherits the image's value.
+
+    `test` is [] to inherit, ["NONE"] to disable, ["CMD", …] or ["CMD-SHELL", command].
+    """
 
     test: list[str] = []
     interval: int = 0
@@ -61,15 +64,16 @@ class ImageOptions(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
     subpath: str = ""
 
 
-EXTERNAL_LABEL = "shoal.external"  # a label of mounts
+EXTERNAL_LABEL = "shoal.external"  # marks a mount whose volume must already exist
+# a task may start without the data that is on another node
 EMPTY_LABEL, EMPTY_ALLOWED = (
     "shoal.empty",
     "allowed",
-)  # another one: a task may begin without data that is on another node
+)
 
 
 class Mount(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
-    """`type` is bind, volume, tmpfs or image (npipe and cluster are refused)."""
+    """Describes a mount. `type` is bind, volume, tmpfs or image; npipe and cluster are rejected."""
 
     type: str = ""
     source: str = ""
@@ -84,12 +88,12 @@ class Mount(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
 
     @property
     def anonymous(self) -> bool:
-        """A volume that is made for the container alone."""
+        """Return whether this is an unnamed volume, created for one container."""
         return self.type == "volume" and not self.source
 
     @property
     def external(self) -> bool:
-        """A volume that has to be there: none is made in its place."""
+        """Return whether the volume must already exist instead of being created on demand."""
         return self.volume_options is not None and EXTERNAL_LABEL in self.volume_options.labels
 
 

@@ -1,4 +1,4 @@
-"""Stacks: compose projects as the cluster keeps them, and what a client sends to deploy one."""
+"""Defines stacks, which are compose projects stored in the cluster, and the request that deploys one."""
 
 from __future__ import annotations
 
@@ -8,29 +8,31 @@ from typing import Any
 from common.model.base import EPOCH, Object, Spec
 from common.model.shared import Platform
 
-MAX_REVISIONS = 10  # revisions of a stack
-MAX_REVISIONS_SIZE = 4 << 20  # bytes that they take together; the present one may take more
-Project = dict[
-    str, dict[str, dict[str, Any]]
-]  # section ("services", "networks", …) → name → what the normalized file says
+MAX_REVISIONS = 10  # per stack
+MAX_REVISIONS_SIZE = 4 << 20  # total per stack; the current revision may exceed it
+Project = dict[str, dict[str, dict[str, Any]]]  # section ("services", "networks", …) → name → normalized definition
 
 
 class PinnedImage(Spec, frozen=True, kw_only=True):
-    """What the name of a service's image meant when it was deployed."""
+    """Records what a service's image name resolved to at deploy time."""
 
     digest: str = ""
     platforms: list[Platform] = []
 
 
 class Deployment(Spec, frozen=True, kw_only=True):
-    """The body of POST /shoal/v1/cluster/stacks/{name}.
+    """Holds the body of POST /shoal/v1/cluster/stacks/{name}.
 
-    `images` and `accounts` (headers as X-Registry-Auth) are by service, `contents` by "secrets.NAME" and "configs.NAME"; `by` is who
-    deploys, USER@HOST. `only`: the services to deploy; what they do not use stays as it is, and so do all others. `keep_networks`: one
-    that is there stays as it is, too, where the project has other settings for it. `before`: the services as earlier releases read them
-    from the same files, by which those are known whose files have not changed since. `inactive`: services that the files have, but that no
-    profile wants now: those that are there stay as they are. `notes`: what the plan shall say of the files. `renew_volumes`: tasks that
-    this deploy replaces leave their anonymous volumes behind, and have new ones. `volumes`: those of this stack that the asked node has.
+    - `images`, `accounts`: pinned images and X-Registry-Auth headers, by service.
+    - `contents`: data keyed by secrets.NAME or configs.NAME.
+    - `by`: the deploying USER@HOST.
+    - `only`: the services to deploy. Other services, and objects that these do not use, stay unchanged.
+    - `keep_networks`: leave existing networks unchanged even if their settings differ.
+    - `before`: the services as earlier releases normalized the same files, used to detect that their files have not changed.
+    - `inactive`: services that no active profile enables. They stay unchanged if they exist.
+    - `notes`: messages about the files to include in the plan.
+    - `renew_volumes`: replaced tasks get new anonymous volumes.
+    - `volumes`: this stack's volumes on the node that received the request.
     """
 
     project: Project = {}
@@ -48,7 +50,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
 
 
 class Revision(Spec, frozen=True, kw_only=True):
-    """One deploy. `contents` names what the stack keeps of its secrets and configs; `note` says where it came from, if not from a file."""
+    """Records one deploy. `contents` references the stored secret and config data, and `note` is the origin if it was not a file."""
 
     number: int
     project: Project = {}
@@ -60,8 +62,10 @@ class Revision(Spec, frozen=True, kw_only=True):
 
 
 class GitOpsSource(Spec, frozen=True, kw_only=True):
-    """The git repository whose compose file at `path` a stack is to be like: at the tip of `branch`, or of the default one. `every`:
-    nanoseconds between two looks; `secret`: the name of the cluster's secret that opens the repository, a token or an SSH key."""
+    """Configures GitOps sync from the compose file at `path` on the tip of `branch`, or of the default branch.
+
+    `every` is the poll interval in nanoseconds. `secret` names the cluster secret that holds the repository's token or SSH key.
+    """
 
     url: str = ""
     branch: str = ""
@@ -76,9 +80,13 @@ class StackSpec(Spec, frozen=True, kw_only=True):
 
 
 class Stack(Object, frozen=True, kw_only=True):
-    """`revisions`: the last KEPT that have room, the present one last. `contents`: what their secrets and configs hold, sealed by the
-    Vault. Of a stack with `follow`: the last `commit` that was deployed, why there is none newer (`trouble`, "" where all is well), and
-    the keys by which the repository's host is known (`hosts`, over SSH). `accounts`: for registries of its images, sealed by the Vault."""
+    """Stores a stack.
+
+    - `revisions`: the most recent ones within MAX_REVISIONS and MAX_REVISIONS_SIZE, oldest first.
+    - `contents`, `accounts`: their secret and config data, and registry credentials, encrypted by the Vault.
+    - `follow`: the GitOps source, if any. `commit` is the last deployed commit, `trouble` the sync error, and `hosts` the known
+      SSH host keys.
+    """
 
     spec: StackSpec
     revisions: list[Revision] = []

@@ -1,4 +1,4 @@
-"""Targets of volumes' backups: repositories of restic, with their accounts and keys."""
+"""Defines the targets of volume backups: restic repositories with their credentials and keys."""
 
 from __future__ import annotations
 
@@ -7,20 +7,17 @@ import msgspec
 from common.model.base import Object, Spec
 from common.reach import NodeLocation
 
-NODES_PREFIX = (
-    "nodes:"  # begins the repository of a target that nodes of the cluster keep: their names follow, with commas
-)
+NODES_PREFIX = "nodes:"  # followed by the comma-separated nodes that host the repository
 
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
-    """In the clear, as nodes use it. `repository` is a folder of the node or an address as restic takes it; one that was used without a
-    name is called by it.
+    """Holds a decrypted backup target, as nodes use it.
 
-    `begun`: a repository is known to be there, so that its absence is a fault and no reason to make another one. `shared`: managers keep
-    it, and what is secret of it is never on a node's disk.
-
-    `places`: nodes of the cluster that keep the repository. The first of them looks after it: it is told of which volumes there are backups
-    by a plan, and what each has to `keep` (BackupPlan).
+    - `repository`: a local directory or a restic repository URL. It is also the `name` of an unnamed target.
+    - `begun`: the repository is known to be initialized, so its absence is an error and it must not be created again.
+    - `shared`: managers store the target, and its secrets are never written to a node's disk.
+    - `places`: the cluster nodes that host the repository. The first one maintains it.
+    - `keep`: the retention policy of each volume with scheduled backups (BackupPlan), sent to the maintaining node.
     """
 
     name: str
@@ -34,12 +31,12 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def location(self) -> str:
-        """The repository as people are told of it."""
+        """Return the repository as it is shown to users."""
         return NODES_PREFIX + ",".join(place.host for place in self.places) if self.places else self.repository
 
 
 class BackupTargetSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """What may be shown: the repository without accounts, and the names of its variables."""
+    """Holds the displayable parts of a target: the repository without credentials, and the names of its environment variables."""
 
     name: str = ""
     repository: str = ""
@@ -47,7 +44,7 @@ class BackupTargetSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
 
 class BackupTarget(Object, frozen=True, kw_only=True):
-    """`sealed` has the Target (manager/state/targets.py)."""
+    """Stores a backup target. `sealed` is the encrypted Target (manager/state/targets.py)."""
 
     spec: BackupTargetSpec
     sealed: bytes = b""

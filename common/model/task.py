@@ -1,6 +1,6 @@
-"""Tasks: one attempt to run one container. A task never moves between nodes and never comes back.
+"""Defines tasks. A task is one attempt to run one container; it never changes nodes and never leaves a terminal state.
 
-`desired_state` is written by managers only, `status` from ACCEPTED on by the worker only.
+Only managers write `desired_state`. From ACCEPTED on, only the worker writes `status`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from common.model.shared import GenericResource
 
 
 class TaskState(StrEnum):
-    """States only go forward, in this order (Swarm's task model)."""
+    """Lists task states in order. As in Swarm, a task only moves forward."""
 
     NEW = "new"
     PENDING = "pending"
@@ -33,7 +33,7 @@ class TaskState(StrEnum):
     REMOVE = "remove"
 
     order: int
-    terminal: bool  # from COMPLETE on: the container does not run any more
+    terminal: bool  # COMPLETE or later: the container no longer runs
 
     def __init__(self, _: str) -> None:
         before = type(self).__members__
@@ -51,8 +51,8 @@ class PortStatus(Spec, frozen=True, kw_only=True):
     ports: list[PortConfig] = []
 
 
-UNHEALTHY_ERROR = "unhealthy container"  # in `err` of a task that was stopped for that, or runs on in spite of it
-RESTARTING_MESSAGE = "starting again"  # `message` of a running task whose program is being restarted in its place, or is not healthy yet since
+UNHEALTHY_ERROR = "unhealthy container"  # in `err` of an unhealthy task, whether it was stopped or keeps running
+RESTARTING_MESSAGE = "starting again"  # `message` of a task that is restarting in place and not yet healthy
 
 
 class TaskStatus(Spec, frozen=True, kw_only=True):
@@ -62,13 +62,13 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     err: str = ""
     container_status: ContainerStatus | None = None
     port_status: PortStatus | None = None
-    healthy: bool = True  # Shoal's own: False while a health check has not passed or fails
-    up_since: datetime | None = None  # Shoal's own: when the task became RUNNING
-    web_port: int = 0  # Shoal's own: the only TCP port that the image exposes, 0 where it exposes none or several
+    healthy: bool = True  # extension: False until the health check passes, and while it fails
+    up_since: datetime | None = None  # extension: when the task became RUNNING
+    web_port: int = 0  # extension: the image's only exposed TCP port, or 0 if it has none or several
 
 
 class NetworkAttachment(Spec, frozen=True, kw_only=True):
-    """A task's place on one network. In API answers `network` is filled in; in the store only its id is kept."""
+    """Describes a task's endpoint on one network. The store keeps only `network_id`; API responses fill in `network`."""
 
     network_id: str = ""
     network: Network | None = None
@@ -80,17 +80,25 @@ class NetworkAttachment(Spec, frozen=True, kw_only=True):
 
 
 class Task(Object, frozen=True, kw_only=True):
-    """`spec_version` names the version of the service's spec that this task runs; `spec` is filled in where a task leaves
-    the store (API, assignments; manager/state/specs.py), and kept only by tasks whose service is gone.
+    """Stores a task. The store holds very many, so sequences are tuples, which cost no memory when empty.
 
-    `service_annotations`: the service's labels, filled in for the worker, whose templates may name them. `has_account`, likewise:
-    an account for the image's registry comes with the assignments. `confined`, too: a user with the role deploy made the service so.
-    `fresh`, too: the container has nothing of the one before it, as each run by a schedule.
-    `restarts`: when predecessors in this slot were restarted, as far as the policy counts attempts; time in which none ran is left out.
-    `tries`: how often in a row the slot was started again by now since one of its tasks got up; 0 where no task ended by itself.
-    `settled_at`: when a rolling update saw this task running and healthy. `replaces`: the id of the task on another node whose place it
-    takes once it serves (manager/loops/balance.py).
-    A store holds very many tasks: what most of them lack must cost no memory, so lists are tuples."""
+    `spec_version` references the service's task template. `spec` is filled in for API responses and assignments
+    (manager/state/specs.py), and is stored only if the service has been deleted.
+
+    These fields are filled in for the worker:
+
+    - `service_annotations`: the service's labels, for use in templates.
+    - `has_account`: the assignments include registry credentials for the image.
+    - `confined`: a user with the deploy role configured the service.
+    - `fresh`: the container inherits nothing from its predecessor, as in scheduled runs.
+
+    These fields are the managers' bookkeeping:
+
+    - `restarts`: the slot's restart times that count against the restart policy, adjusted to exclude time when no task ran.
+    - `tries`: the slot's consecutive restarts since one of its tasks came up; 0 if no task has exited unprompted.
+    - `settled_at`: when a rolling update saw this task running and healthy.
+    - `replaces`: the ID of a task on another node that this one replaces once it is serving (manager/loops/balance.py).
+    """
 
     service_id: str = ""
     slot: int = 0
@@ -100,7 +108,7 @@ class Task(Object, frozen=True, kw_only=True):
     status: TaskStatus = TaskStatus()
     desired_state: TaskState = TaskState.NEW
     networks_attachments: tuple[NetworkAttachment, ...] = ()
-    endpoint_ports: tuple[PortConfig, ...] = ()  # host-mode ports that the allocator gave
+    endpoint_ports: tuple[PortConfig, ...] = ()  # allocated host-mode ports
     assigned_generic_resources: tuple[GenericResource, ...] = ()
     name: str = ""
     service_annotations: dict[str, str] | None = None

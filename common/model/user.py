@@ -1,4 +1,4 @@
-"""Users of the cluster: who may ask its managers' nodes for something, and as what."""
+"""Defines cluster users, their roles and their credentials for the API on manager nodes."""
 
 from __future__ import annotations
 
@@ -6,12 +6,14 @@ from datetime import datetime
 
 from common.model.base import EPOCH, Object, Spec
 
-TOKEN, CERTIFICATE, DASHBOARD, LOGIN = "token", "certificate", "dashboard", "login"  # what a user signs in by
+TOKEN, CERTIFICATE, DASHBOARD, LOGIN = "token", "certificate", "dashboard", "login"  # credential kinds
 
 
 class UserSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """`role`: one of common.caller.ROLES; `stacks`: those that the role deploy is for, by their names. `web`: hosts that their services may
-    have as web addresses; *.example.com stands for all below."""
+    """Describes a user. `role` is one of the ROLES in common/caller.py, and `stacks` names the stacks of a deploy role.
+
+    `web` lists the hostnames allowed in the routes of the user's services; *.example.com covers all subdomains.
+    """
 
     name: str = ""
     role: str = ""
@@ -20,9 +22,9 @@ class UserSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
 
 class Credential(Spec, frozen=True, kw_only=True):
-    """What a user shows, by its SHA-256: a token's text, or a certificate's DER. It is good until `until`.
+    """Identifies a token or certificate by the SHA-256 of its text or DER.
 
-    `used`: when managers last noted that it was shown; EPOCH for never.
+    It expires at `until`. `used` is the last use that managers recorded, or EPOCH if there is none.
     """
 
     digest: bytes
@@ -31,13 +33,16 @@ class Credential(Spec, frozen=True, kw_only=True):
 
     @property
     def id(self) -> str:
-        """By which people name it."""
+        """Return the short ID that is shown to users."""
         return self.digest.hex()[:12]
 
 
 class Token(Credential, frozen=True, kw_only=True):
-    """One of several. `source`: the digest of the token that a page's was had for, with which it ends. `refresh` is the provider's, by
-    which it is asked about the user again; sealed."""
+    """Holds one of a user's additional tokens.
+
+    `source` is the digest of the token that a dashboard session was created from; the session is valid only as long as that
+    token. `refresh` is the encrypted OIDC refresh token, used to revalidate the user.
+    """
 
     name: str = ""
     kind: str = TOKEN
@@ -47,9 +52,10 @@ class Token(Credential, frozen=True, kw_only=True):
 
 
 class User(Object, frozen=True, kw_only=True):
-    """`token` and `certificate` are those of `shoal user create` and `renew`: a new one ends the one before. `tokens` are all others.
+    """Stores a user.
 
-    Who signs in by a provider is known by its `issuer` and the `subject` there, and has no long-lived ones.
+    `token` and `certificate` come from `shoal user create` and `renew`, and each new one revokes its predecessor. `tokens` holds
+    all others. An OIDC user is identified by `issuer` and `subject` and has no long-lived credentials.
     """
 
     spec: UserSpec

@@ -1,4 +1,4 @@
-"""Web addresses of services, the certificates for them, and what the cluster's managers know of the authority that gives those."""
+"""Defines the routes of services, their TLS certificates, and the cluster's ACME settings."""
 
 from __future__ import annotations
 
@@ -7,28 +7,31 @@ from datetime import datetime
 from common.model.base import EPOCH, Object, Spec, Unsigned, Unsigned32
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
-TLS_HTTPS, TLS_OFF, TLS_BOTH, TLS_PASSTHROUGH = "", "off", "both", "passthrough"  # WebAddress.tls
+TLS_HTTPS, TLS_OFF, TLS_BOTH, TLS_PASSTHROUGH = "", "off", "both", "passthrough"  # WebRoute.tls
 
 
 class WebRoute(Spec, frozen=True, kw_only=True):
-    """One address at which a service answers people: all paths of `host` that begin with `path`.
+    """Routes requests for `host` whose path starts with `path` to a service.
 
-    `host`: lower case, in ASCII; *.example.com stands for one more label. `path`: "" or /api, without a slash at its end. `port`: of the
-    tasks, 0 for the only one that their image exposes. `tls`: HTTPS, to which HTTP is redirected; PLAIN, HTTP alone; BOTH without a
-    redirect; THROUGH, TLS that the tasks speak themselves, led to them by its name. `protocol` towards the tasks: "" is HTTP/1.1, else
-    h2c or https.
-
-    `certificate` is a secret with a certificate chain and its key, instead of one from the cluster's authority; `accounts` a secret with
-    lines NAME:HASH as htpasswd writes them; `errors` leads from a status to a config with the page. All three by name, by id once the
-    service is stored. `users` are such lines by themselves: who is in one of both lists may come in, and nobody else where there is one.
-
-    `exact`: the address is `path` alone, without those below it. `strip`: tasks get the path without `path`. `weight`: the service shares
-    the address with others that have one, too. `redirect`: to another address, instead of the tasks. `also`: further names, which are
-    redirected to `host`. `headers` are set in answers, and `request_headers` in requests; "" removes one. `login`: the URL of a service
-    that is asked first, and says 2xx for yes. `allow`: networks of clients, all where it is empty. `rate`: requests of one client, as 20/s
-    or 100/m. `max_body` in bytes, `timeout` in nanoseconds until the tasks answer; 0 for the usual. `sticky`: a client stays with its task.
-    `maintenance`: every answer is the page for 503. `proxy_protocol`: v1 or v2, as of PortConfig. `raw`: lines of HAProxy's configuration
-    for the service's backend, for admins.
+    - `host`: lowercase ASCII; *.example.com matches one additional label. `also`: more hostnames, redirected to `host`.
+    - `path`: empty, or like /api with no trailing slash. With `exact`, subpaths do not match. With `strip`, it is removed from
+      requests.
+    - `port`: the task port, or 0 for the only port that the image exposes. `protocol`: "" for HTTP/1.1 to the tasks, h2c or
+      https.
+    - `tls`: TLS_HTTPS (HTTP is redirected), TLS_OFF, TLS_BOTH (no redirect) or TLS_PASSTHROUGH (routed by SNI; tasks terminate
+      TLS).
+    - `certificate`: a secret with a chain and key, used instead of an ACME certificate.
+    - `accounts`, `users`: a secret with htpasswd lines, and inline lines. If either is set, only users in one of them are
+      admitted.
+    - `errors`: a config with a custom page for each status. Secrets and configs are given by name and stored by ID.
+    - `weight`: this service's share of a route that several weighted services serve.
+    - `redirect`: a URL to redirect to instead of proxying.
+    - `headers`, `request_headers`: set on responses and requests; an empty value removes the header.
+    - `login`: a forward authentication URL that admits a request by returning 2xx.
+    - `allow`: the allowed client networks; empty allows all. `rate`: the per-client limit, such as 20/s or 100/m.
+    - `max_body`, `timeout`: in bytes, and in nanoseconds until the tasks respond; 0 for the default.
+    - `sticky`: session affinity. `maintenance`: always serve the 503 page. `proxy_protocol`: v1 or v2, as in PortConfig.
+    - `raw`: HAProxy configuration lines for the service's backend; admins only.
     """
 
     host: str = ""
@@ -60,7 +63,7 @@ class WebRoute(Spec, frozen=True, kw_only=True):
 
     @property
     def host_path(self) -> str:
-        """As people write it, without the port of the tasks."""
+        """Return the host and path, without the task port."""
         return f"{self.host}{self.path}"
 
     @property
@@ -69,7 +72,7 @@ class WebRoute(Spec, frozen=True, kw_only=True):
 
 
 class Certificate(Spec, frozen=True, kw_only=True):
-    """`chain`: PEM, the certificate itself first. `key`: PEM, as nodes get it."""
+    """Holds a certificate as nodes receive it. `chain` (leaf first) and `key` are PEM."""
 
     names: list[str] = []
     chain: str = ""
@@ -77,18 +80,20 @@ class Certificate(Spec, frozen=True, kw_only=True):
 
 
 class WebCertificateSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """`name` is the first of `names`, which are one certificate's."""
+    """Lists the hostnames of one certificate. `name` is the first of them."""
 
     name: str = ""
     names: list[str] = []
 
 
 class WebCertificate(Object, frozen=True, kw_only=True):
-    """A certificate that the cluster has, or wants, from its authority. The leader alone writes it (manager/certificates).
+    """Stores an issued or requested ACME certificate. Only the leader writes it (manager/certificates).
 
-    `sealed_key` belongs to `chain`, which is empty until the first order is through. `renew_at`: when the next one is due. `order` is one
-    that is under way, as the `acme` library writes it, with its sealed key: the next leader goes on with it. `failures` in a row, the
-    last one's reason in `trouble`; nothing is tried before `next_try`.
+    - `chain`, `sealed_key`: the certificate and its encrypted key; empty until the first order completes.
+    - `renew_at`: when the next order is due.
+    - `order`: the pending order as the `acme` library serializes it, with its encrypted key, so that the next leader can resume
+      it.
+    - `failures`, `trouble`, `next_try`: the consecutive failures, the last error, and the earliest time to retry.
     """
 
     spec: WebCertificateSpec
@@ -103,7 +108,7 @@ class WebCertificate(Object, frozen=True, kw_only=True):
     next_try: datetime = EPOCH
 
 
-# What the secrets of a WebConfig are sealed for.
+# The Vault encryption context of each secret field of WebConfig.
 WEB_SECRET_CONTEXTS = {
     "sealed_account_key": "web/account",
     "sealed_binding_key": "web/binding",
@@ -112,14 +117,16 @@ WEB_SECRET_CONTEXTS = {
 
 
 class WebConfig(Spec, frozen=True, kw_only=True):
-    """What users say of web addresses for the whole cluster, and the account that follows from it.
+    """Holds the cluster-wide proxy and ACME settings, and the resulting ACME account.
 
-    `directory`: the URL of an ACME server, "" for Let's Encrypt; `roots`: PEM, by which
-    that one is known where no browser knows it. `email` may be empty. `profile`: of certificates, as the server names
-    them. `binding` is the id of an account that the authority knows already, with `sealed_binding_key`. `dns`: how names are proved by
-    DNS, with what it needs in the sealed `sealed_dns`. `trusted`: networks of proxies in front, whose word counts for who the client is.
-    `proxy_protocol`: these say it by the PROXY protocol. `traefik`: labels of Traefik count as addresses, too. `account` is the URL of
-    the cluster's account there, with `sealed_account_key`; `thumbprint` proves names by HTTP.
+    - `directory`: the ACME directory URL; empty for Let's Encrypt. `roots`: PEM roots for a server that is not publicly trusted.
+    - `email`, `profile`: the optional contact address and the server's certificate profile.
+    - `binding`, `sealed_binding_key`: the key ID and key for external account binding.
+    - `dns`, `sealed_dns`: the DNS-01 provider and its encrypted settings.
+    - `trusted`: the networks of front proxies that are trusted to report the client address, by the PROXY protocol if
+      `proxy_protocol` is set.
+    - `traefik`: Traefik labels also define routes.
+    - `account`, `sealed_account_key`, `thumbprint`: the account URL, its key, and the key's thumbprint for HTTP-01 challenges.
     """
 
     directory: str = ""

@@ -1,1 +1,4 @@
-"""Pure parsers of what users write on the command line. They raise ValueError with a sentence for the user."""
+"""Parses the value syntax of command-line flags, labels and compose files into API fields.
+
+The parsers raise ValueError with a message for the user.
+"""

@@ -1,4 +1,4 @@
-"""How the number of a service's tasks follows the load, as users write it: min=2,max=10,cpu=70%."""
+"""Parses autoscaling rules such as min=2,max=10,cpu=70%."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ KEYS: dict[str, tuple[str, Callable[[str], Any]]] = {
 
 
 def parse_autoscale(text: str) -> dict[str, Any]:
-    """The API's Autoscale, as far as it is given; empty where the number is to follow the load no more. Raises ValueError."""
+    """Return the given fields of Autoscale, or {} for `none`, which disables autoscaling. Raises ValueError."""
     if text == "none":
         return {}
     names = {key.replace("_", "-"): key for key in KEYS}

@@ -1,6 +1,6 @@
-"""When a volume is saved, and what is kept of it: "offsite every=6h daily=7 weekly=4", as a volume's label `shoal.backup` has it.
+"""Parses a volume's backup schedule and retention, such as `offsite every=6h daily=7 weekly=4` in the `shoal.backup` label.
 
-Compose files write the same as a map: {to: offsite, every: 6h, keep: {daily: 7, weekly: 4}}.
+Compose files can also use a map: {to: offsite, every: 6h, keep: {daily: 7, weekly: 4}}.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ if TYPE_CHECKING:
 
 BACKUP_LABEL = "shoal.backup"
 RETENTION_PERIODS = ("last", "hourly", "daily", "weekly", "monthly", "yearly")
-_MINUTE = 60 * 10**9  # ns
+_MINUTE = 60 * 10**9  # nanoseconds
 _DAY = 24 * 60 * _MINUTE
 _MAX_RETAINED = 10_000
 _SYNTAX_HINT = "write a target and settings, as `offsite every=6h daily=7 weekly=4`"
 
 
 def format_backup_label(value: Mapping[str, Any] | str) -> str:
-    """What a compose file says, as the label has it. Raises ValueError."""
+    """Convert the compose value to the label's syntax. Raises ValueError."""
     if isinstance(value, str):
         text = value
     elif not isinstance(value, dict):
@@ -42,7 +42,7 @@ def format_backup_label(value: Mapping[str, Any] | str) -> str:
 
 
 def parse_backup(text: str) -> BackupPlan:
-    """Once a day where no time is given. Raises ValueError."""
+    """Parse the label. The interval defaults to one day. Raises ValueError."""
     from common.model import BackupPlan
 
     target, *settings = text.split(" ")

@@ -1,4 +1,4 @@
-"""Devices, their rates and weights, GPUs, and ulimits."""
+"""Parses devices, block I/O rates and weights, GPUs and ulimits."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 def parse_device(text: str) -> dict[str, str]:
-    """ "/dev/a[:/dev/b][:rwm]" → the API's DeviceMapping."""
+    """Parse /dev/a[:/dev/b][:rwm] to a DeviceMapping."""
     parts = text.split(":")
     path, target, rights = parts[0], "", "rwm"
     for part in parts[1:]:
@@ -27,7 +27,7 @@ def parse_device(text: str) -> dict[str, str]:
 
 
 def parse_any_device(text: str) -> dict[str, Any]:
-    """The same, or a device by its name in the node's CDI files, "vendor.com/class=name" → the API's DeviceRequest."""
+    """Parse a device path to a DeviceMapping, or a CDI name (vendor.com/class=name) to a DeviceRequest."""
     kind, equals, name = text.partition("=")
     if equals and name and "/" in kind.strip("/") and not text.startswith("/"):
         return {"Driver": "cdi", "DeviceIDs": [text]}
@@ -40,7 +40,7 @@ def parse_weight(text: str) -> dict[str, Any]:
 
 
 def parse_rate(text: str) -> dict[str, Any]:
-    """ "/dev/sda:1mb" → bytes per second."""
+    """Parse a limit in bytes per second, such as /dev/sda:1mb."""
     path, value = _path_and_value(text, "BYTES")
     return {"Path": path, "Rate": parse_bytes(value)}
 
@@ -51,7 +51,7 @@ def parse_iops(text: str) -> dict[str, Any]:
 
 
 def parse_gpus(text: str) -> list[dict[str, Any]]:
-    """ "all", a count, or "device=0,capabilities=utility"."""
+    """Parse `all`, a count, or options such as device=0,capabilities=utility."""
     request: dict[str, Any] = {"Count": 0, "Capabilities": [["gpu"]]}
     if text == "all" or text.isdigit():
         request["Count"] = -1 if text == "all" else int(text)
@@ -70,7 +70,7 @@ def parse_gpus(text: str) -> list[dict[str, Any]]:
 
 
 def parse_ulimit(text: str) -> dict[str, Any]:
-    """ "nofile=1024:2048" → the API's Ulimit; a single number is both limits."""
+    """Parse nofile=1024:2048 to a Ulimit. A single number sets both limits."""
     name, equals, limits = text.partition("=")
     soft, colon, hard = limits.partition(":")
     try:

@@ -1,4 +1,4 @@
-"""Comma-separated settings, as --mount and --secret take them: "type=bind,source=/a,readonly"."""
+"""Parses the comma-separated options of flags such as --mount and --secret: type=bind,source=/a,readonly."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ if TYPE_CHECKING:
 
 
 def parse_fields(text: str, known: Iterable[str] = ()) -> list[tuple[str, str | None]]:
-    """(name in lower case, value or None) in order. Quotes keep commas. Raises ValueError for what is not in `known`."""
+    """Return (lowercase name, value or None) pairs in order. Quotes protect commas. Raises ValueError for a name not in `known`."""
     import csv
 
     try:
@@ -28,7 +28,7 @@ def parse_fields(text: str, known: Iterable[str] = ()) -> list[tuple[str, str | 
 
 
 def parse_bool_field(name: str, value: str | None) -> bool:
-    """The value of a switch inside such settings: a bare name is true."""
+    """Parse a boolean option. A name without a value is true."""
     words = {"1": True, "true": True, "0": False, "false": False}
     found = True if value is None else words.get(value.lower())
     if found is None:

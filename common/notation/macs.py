@@ -1,4 +1,4 @@
-"""MAC addresses: as users write them, and as they follow from IP addresses on the cluster's networks."""
+"""Parses MAC addresses, and derives them from IP addresses on cluster networks."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _DERIVED_PREFIX = "02:42:"
 
 
 def parse_mac(text: str) -> str:
-    """Raises ValueError."""
+    """Validate and normalize a unicast MAC address. Raises ValueError."""
     if not _MAC_PATTERN.fullmatch(text):
         raise ValueError(f"invalid MAC address {text!r}: write it as 02:00:00:00:00:01")
     mac = text.lower().replace("-", ":")
@@ -24,17 +24,17 @@ def parse_mac(text: str) -> str:
 
 
 def mac_from_ip(address: bytes) -> str:
-    """The MAC address that follows from a packed IP address, so that a moved one keeps its neighbours' entries true."""
+    """Derive the MAC address from a packed IP address, so that neighbor entries stay valid when the address moves."""
     return _DERIVED_PREFIX + address[-4:].hex(":")
 
 
 def mac_conflict_message(mac: str, owner: IPv4Address | IPv6Address, network: str) -> str:
-    """Why a container cannot have it."""
+    """Return the error message for a MAC address that is reserved for the IP address `owner`."""
     return f"invalid address {mac}: on network {network} it belongs to {owner}: choose that address with it, or let it begin with 02:00"
 
 
 def ip_from_mac(mac: str, subnets: Iterable[IPv4Network | IPv6Network]) -> IPv4Address | IPv6Address | None:
-    """The address from which `mac` follows on a network of these subnets."""
+    """Return the IP address in these subnets that `mac` is derived from, if any."""
     if not mac.startswith(_DERIVED_PREFIX):
         return None
     from ipaddress import ip_address

@@ -1,4 +1,4 @@
-"""Mounts: -v SOURCE:TARGET[:OPTIONS], --mount type=…, --tmpfs PATH[:OPTIONS]."""
+"""Parses mounts: -v SOURCE:TARGET[:OPTIONS], --mount type=… and --tmpfs PATH[:OPTIONS]."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ MOUNT_TYPES = ("bind", "volume", "tmpfs", "image", "cluster", "npipe")
 
 
 def split_volumes(values: Iterable[str]) -> tuple[list[str], dict[str, dict[str, Any]]]:
-    """-v arguments as the API has them: binds (paths made absolute), and targets of anonymous volumes."""
+    """Split -v arguments into binds, with relative paths made absolute, and the targets of anonymous volumes."""
     binds: list[str] = []
     anonymous: dict[str, dict[str, Any]] = {}
     for value in values:
@@ -43,7 +43,7 @@ def split_tmpfs(text: str) -> tuple[str, str]:
 
 
 def parse_mount(text: str) -> Mount:
-    """ "type=bind,source=/a,target=/b,readonly" → the API's Mount."""
+    """Parse type=bind,source=/a,target=/b,readonly to a Mount."""
     mount: Mount = {"Type": "volume"}
     for name, value in parse_fields(text, _FIELDS):
         _FIELDS[name](mount, name, value)

@@ -1,4 +1,4 @@
-"""--network NAME, or name=NAME,alias=A,ip=…; and what the API calls an endpoint's settings."""
+"""Parses --network (NAME, or name=NAME,alias=A,ip=…) into EndpointSettings, and --add-host."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-    Attachment = tuple[str, dict[str, Any]]  # a network by name, and EndpointSettings where there are any
+    Attachment = tuple[str, dict[str, Any]]  # network name and EndpointSettings
 
 _FIELDS = ("name", "alias", "ip", "ip6", "mac-address", "link-local-ip", "driver-opt", "gw-priority")
 
@@ -47,7 +47,7 @@ def _set_endpoint_field(settings: dict[str, Any], field: str, value: str) -> Non
 
 
 def set_endpoint_address(settings: dict[str, Any], field: str, value: str) -> None:
-    """Set "ip", "ip6" or "link-local-ip" of an endpoint."""
+    """Set the `ip`, `ip6` or `link-local-ip` of an endpoint."""
     config = settings.setdefault("IPAMConfig", {})
     if field == "link-local-ip":
         config.setdefault("LinkLocalIPs", []).append(value)
@@ -56,7 +56,7 @@ def set_endpoint_address(settings: dict[str, Any], field: str, value: str) -> No
 
 
 def parse_host(text: str) -> str:
-    """--add-host "name:ip" or "name=ip" → "name:ip"; an IPv6 address may stand in brackets."""
+    """Normalize name:ip or name=ip to name:ip. An IPv6 address may be in brackets."""
     positions = [text.index(mark) for mark in "=:" if mark in text]
     if not positions:
         raise ValueError(f"invalid host {text!r}: write NAME:ADDRESS")

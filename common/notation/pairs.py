@@ -1,4 +1,4 @@
-"""KEY=VALUE settings: on the command line, and in files of environment variables and labels."""
+"""Parses KEY=VALUE settings from the command line and from environment and label files."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
 
 def parse_pair(text: str) -> tuple[str, str]:
-    """ "a=b" → ("a", "b"); both sides are needed."""
+    """Split key=value. The key and the equals sign are required."""
     key, equals, value = text.partition("=")
     if not key or not equals:
         raise ValueError(f"invalid argument {text!r}: write key=value")
@@ -18,7 +18,7 @@ def parse_pair(text: str) -> tuple[str, str]:
 
 
 def parse_label(text: str) -> tuple[str, str]:
-    """A label may lack its value."""
+    """Split key[=value]."""
     key, _, value = text.partition("=")
     if not key:
         raise ValueError(f"invalid label {text!r}: write key=value")
@@ -26,7 +26,7 @@ def parse_label(text: str) -> tuple[str, str]:
 
 
 def read_lines(path: str) -> list[str]:
-    """Lines of a settings file, without empty ones and #-comments."""
+    """Return the lines of a settings file, without blank lines and comments."""
     from common.textfiles import read_text, settings_lines
 
     try:
@@ -38,7 +38,7 @@ def read_lines(path: str) -> list[str]:
 
 
 def collect_environment(files: Iterable[str], given: Iterable[str], env: Mapping[str, str] = os.environ) -> list[str]:
-    """The list for the API: files first, then options; a bare NAME takes its value from `env`, or is left out."""
+    """Build the API's Env list from files, then flags. A bare NAME takes its value from `env`, or is omitted."""
     settings = [_validate_variable(line, path) for path in files for line in read_lines(path)]
     settings += [_validate_variable(text, "") for text in given]
     result = []
@@ -52,7 +52,7 @@ def collect_environment(files: Iterable[str], given: Iterable[str], env: Mapping
 
 
 def collect_labels(files: Iterable[str], given: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """Labels of files and options; options win."""
+    """Merge labels from files and flags. Flags take precedence."""
     return dict([*(parse_label(line) for path in files for line in read_lines(path)), *given])
 
 

@@ -1,4 +1,4 @@
-"""Restart policies, security options, and the health check's command."""
+"""Parses restart policies, security options, capabilities and health check commands."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ RESTART_POLICIES = ("no", "always", "unless-stopped", "on-failure")
 
 
 def parse_restart(text: str) -> dict[str, Any]:
-    """ "on-failure:3" → the API's RestartPolicy."""
+    """Parse a value such as on-failure:3 to a RestartPolicy."""
     name, colon, count = text.partition(":")
     if name not in RESTART_POLICIES:
         raise ValueError(f"invalid restart policy {text!r}: known are {', '.join(RESTART_POLICIES)}")
@@ -24,7 +24,7 @@ def parse_restart(text: str) -> dict[str, Any]:
 
 
 def parse_security_options(options: Iterable[str]) -> dict[str, Any]:
-    """--security-opt as HostConfig has it: seccomp profiles read from their files, systempaths made explicit."""
+    """Convert --security-opt values to HostConfig fields, inlining seccomp profiles and expanding `systempaths`."""
     given = list(options)
     kept = inline_seccomp_profiles(option for option in given if option != _UNCONFINED_SYSTEM_PATHS)
     result: dict[str, Any] = {"MaskedPaths": [], "ReadonlyPaths": []} if _UNCONFINED_SYSTEM_PATHS in given else {}
@@ -32,7 +32,7 @@ def parse_security_options(options: Iterable[str]) -> dict[str, Any]:
 
 
 def inline_seccomp_profiles(options: Iterable[str]) -> list[str]:
-    """The options with the content of seccomp profiles instead of their paths: other machines have no such file."""
+    """Replace the paths of seccomp profiles with their contents, since other machines do not have the files."""
     return [_inline_profile(option) for option in options]
 
 
@@ -48,7 +48,7 @@ def _inline_profile(option: str) -> str:
 
 
 def normalize_capabilities(added: Iterable[str], dropped: Iterable[str]) -> tuple[list[str], list[str]]:
-    """Capabilities to add and to drop by their full names, sorted; adding goes before dropping, and ALL says it all."""
+    """Return the sorted, full names of the capabilities to add and to drop. Adding wins over dropping, and ALL replaces its list."""
     add, drop = ({_capability(name) for name in names} for names in (added, dropped))
     add, drop = ({"ALL"} if "ALL" in names else names for names in (add, drop))
     return sorted(add), sorted(drop - add)
@@ -73,7 +73,7 @@ def _read_profile(path: str) -> str:
 
 
 def health_test(command: str | None, none: bool) -> list[str] | None:
-    """Healthcheck.Test: None where neither was given."""
+    """Build Healthcheck.Test, or return None if neither option was given."""
     if none:
         return ["NONE"]
     if command is None:

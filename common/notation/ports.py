@@ -1,4 +1,4 @@
-"""Published ports: [IP:][HOST[-HOST]:]PORT[-PORT][/PROTOCOL], and the long form target=80,published=8080."""
+"""Parses published ports: [IP:][HOST[-HOST]:]PORT[-PORT][/PROTOCOL], or the long syntax target=80,published=8080."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ PROTOCOLS = ("tcp", "udp", "sctp")
 
 
 class Port:
-    """One container port; `host` is a port, a range, or "" for any free one, which users may write as 0."""
+    """Describes one container port. `host` is a port, a range, or "" for any free port, which users can also write as 0."""
 
     def __init__(self, private: int, protocol: str = "tcp", host: str = "", ip: str = "") -> None:
         self.private, self.protocol, self.host, self.ip = private, protocol, host, ip
@@ -24,7 +24,7 @@ class Port:
 
 
 def parse_published(text: str) -> list[Port]:
-    """A -p argument, ranges spread out. Raises ValueError."""
+    """Parse a -p argument, expanding ranges. Raises ValueError."""
     if "=" in text:
         return _parse_long_syntax(text)
     ip, host, container = _split(text)
@@ -36,7 +36,7 @@ def parse_published(text: str) -> list[Port]:
 
 
 def port_bindings(ports: Iterable[Port]) -> dict[str, list[dict[str, str]]]:
-    """HostConfig.PortBindings."""
+    """Build HostConfig.PortBindings."""
     result: dict[str, list[dict[str, str]]] = {}
     for port in ports:
         result.setdefault(port.key, []).append({"HostIp": port.ip, "HostPort": port.host})
@@ -44,14 +44,14 @@ def port_bindings(ports: Iterable[Port]) -> dict[str, list[dict[str, str]]]:
 
 
 def parse_exposed(text: str) -> list[str]:
-    """ "80-82/udp" → ["80/udp", "81/udp", "82/udp"]."""
+    """Expand 80-82/udp to ["80/udp", "81/udp", "82/udp"]."""
     if ":" in text:
         raise ValueError(f"invalid port {text!r} to expose: write PORT[-PORT][/PROTOCOL]; -p publishes it on the host")
     return [port.key for port in parse_published(text)]
 
 
 def _split(text: str) -> tuple[str, str, str]:
-    """(ip, host, container) of the short form; IPv6 addresses stand in brackets."""
+    """Split the short syntax into IP, host port and container port. IPv6 addresses are in brackets."""
     ip = ""
     rest = text
     if text.startswith("["):

@@ -1,10 +1,10 @@
-"""Names of images: REPOSITORY[:TAG][@DIGEST]."""
+"""Splits image references of the form REPOSITORY[:TAG][@DIGEST]."""
 
 from __future__ import annotations
 
 
 def split_reference(reference: str) -> tuple[str, str]:
-    """(repository, tag or digest); the second is empty where none is written."""
+    """Return the repository and the tag or digest, which is empty if there is none."""
     name, at, digest = reference.partition("@")
     if at:
         return name, digest

@@ -1,4 +1,4 @@
-"""Settings of rolling updates and rollbacks: what a partly given one leaves out."""
+"""Provides parsing and defaults for the settings of rolling updates and rollbacks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ APPROVE = "approve"
 
 
 def parse_canary_wait(text: str) -> int:
-    """After which quiet while the other tasks follow a canary, in nanoseconds; 0: once somebody approves it."""
+    """Parse how long canary tasks must run without failure, in nanoseconds. `approve` gives 0, which requires manual approval."""
     if text == APPROVE:
         return 0
     from common.notation.units import parse_duration
@@ -27,7 +27,7 @@ def parse_canary_wait(text: str) -> int:
 
 
 def apply_rollout_defaults(spec: dict[str, Any]) -> None:
-    """Fill what a partly given rollout leaves out, so that 0 stays 0 and absence means the default."""
+    """Fill in the omitted rollout settings in place, so that an explicit 0 stays distinct from the default."""
     for name in ("UpdateConfig", "RollbackConfig"):
         if spec.get(name) is not None:
             spec[name] = {**ROLLOUT_DEFAULTS, **spec[name]}

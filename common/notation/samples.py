@@ -1,4 +1,4 @@
-"""Metrics as programs show them to Prometheus: the sum of those that a selector names, as jobs_waiting{queue="mail"}."""
+"""Sums the samples in Prometheus text output that match a selector such as jobs_waiting{queue="mail"}."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ Series = tuple[str, frozenset[tuple[str, str]]]  # name and labels
 
 
 def parse_selector(text: str) -> Series:
-    """Raises ValueError."""
+    """Parse a metric name with optional labels. Raises ValueError."""
     match = _SERIES.fullmatch(text.strip())
     if match is None:
         raise ValueError(f'invalid metric {text!r}: write its name, or with labels as jobs{{queue="mail"}}')
@@ -20,7 +20,7 @@ def parse_selector(text: str) -> Series:
 
 
 def sum_samples(page: str, selector: Series) -> float | None:
-    """The sum of all values of these series; None where there are none."""
+    """Return the sum of the matching samples, or None if there are none."""
     name, labels = selector
     found = []
     for line in page.splitlines():

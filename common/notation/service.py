@@ -1,4 +1,4 @@
-"""Settings that only services have: files of secrets and configs, published ports, hosts, preferences, resources."""
+"""Parses service-only settings: secret and config files, published ports, hosts, placement preferences and resources."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _ROUTING_FIELDS = {"policy": "Policy", "health-port": "HealthPort", "proxy-proto
 
 
 def parse_file_reference(text: str) -> dict[str, Any]:
-    """A secret or config: NAME, or source=NAME,target=PATH,uid=U,gid=G,mode=0400 → {"Name": …, "File": {…}}."""
+    """Parse a secret or config, NAME or source=NAME,target=PATH,uid=U,gid=G,mode=0400, to {"Name": …, "File": {…}}."""
     if "=" not in text and "," not in text:
         given: dict[str, str | None] = {"source": text}
     else:
@@ -36,10 +36,10 @@ def parse_file_reference(text: str) -> dict[str, Any]:
 
 
 def parse_service_ports(text: str) -> list[dict[str, Any]]:
-    """-p 8080:80[/tcp], or target=80,published=8080,protocol=tcp,mode=host → PortConfigs, one for each published port.
+    """Parse 8080:80[/tcp] or target=80,published=8080,protocol=tcp,mode=host to one PortConfig per published port.
 
-    In mode ingress also policy=local[,health-port=8081] and proxy-protocol=v2. An address (127.0.0.1:8080:80, host-ip=127.0.0.1) is one of
-    the task's own node, so it means mode host; 0.0.0.0 and :: are all addresses, and say nothing.
+    Ingress mode also accepts policy=local[,health-port=8081] and proxy-protocol=v2. An address (127.0.0.1:8080:80 or
+    host-ip=127.0.0.1) belongs to the task's node, so it implies host mode. 0.0.0.0 and :: are ignored.
     """
     if "=" not in text:
         return [port for p in parse_published(text) for port in _port_configs(p.key, p.host, "ingress", p.ip)]
@@ -59,7 +59,7 @@ def parse_service_ports(text: str) -> list[dict[str, Any]]:
 
 
 def _routing_options(text: str, given: dict[str, str | None]) -> dict[str, Any]:
-    """What is said about how connections get to tasks; whether it makes sense is the manager's to say."""
+    """Return the options that control how connections reach tasks. The manager validates them."""
     way: dict[str, Any] = {_ROUTING_FIELDS[name]: given[name] for name in _ROUTING_FIELDS if given.get(name)}
     if "HealthPort" in way:
         way["HealthPort"], _ = port_range(way["HealthPort"], text)
@@ -78,7 +78,7 @@ def _port_configs(key: str, host: str, mode: str, ip: str) -> list[dict[str, Any
 
 
 def parse_service_host(text: str) -> str:
-    """ "name:ip" → "ip name", as the spec keeps hosts."""
+    """Convert name:ip to the spec's format, `ip name`."""
     name, _, ip = parse_host(text).partition(":")
     return f"{ip} {name}"
 
@@ -91,7 +91,7 @@ def parse_preference(text: str) -> dict[str, Any]:
 
 
 def parse_service_network(text: str) -> dict[str, Any]:
-    """A network by its name in Target; addresses cannot be chosen for a service."""
+    """Parse a network attachment, with its name as Target. Static addresses are not allowed."""
     name, settings = parse_network(text)
     unfit = settings.keys() - {"Aliases", "DriverOpts"}
     if unfit:
@@ -100,7 +100,7 @@ def parse_service_network(text: str) -> dict[str, Any]:
 
 
 def parse_resource(text: str) -> dict[str, Any]:
-    """ "gpu=2" is a count, "gpu=UUID1" one that is named."""
+    """Parse a generic resource: gpu=2 is a count, and gpu=UUID1 is a named resource."""
     kind, equals, value = text.partition("=")
     if not kind or not equals or not value:
         raise ValueError(f"invalid generic resource {text!r}: write name=count or name=id")

@@ -1,4 +1,4 @@
-"""Moments: what users write for --since and --until, and the timestamps of the API."""
+"""Parses the values of --since and --until, and API timestamps."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from common.notation.units import parse_duration
 
 
 def parse_time_flag(text: str, now: float | None = None) -> str:
-    """The API's form, "seconds.nanoseconds", of an RFC 3339 time, a UNIX time or a duration before `now`."""
+    """Convert an RFC 3339 time, a Unix time or a duration before `now` to the API's seconds.nanoseconds format."""
     import re
     from datetime import datetime
 
@@ -27,7 +27,7 @@ def parse_time_flag(text: str, now: float | None = None) -> str:
 
 
 def timestamp_seconds(text: str | None) -> float:
-    """UNIX time of an API timestamp, 0.0 for none (also the year 1, Go's zero)."""
+    """Convert an API timestamp to Unix seconds. Return 0.0 if it is empty or Go's zero time."""
     if not text or text.startswith("0001-"):
         return 0.0
     import re

@@ -1,4 +1,4 @@
-"""Sizes, durations and numbers as Docker's users write them."""
+"""Parses sizes, durations and numbers in Docker's notation."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ _NANOSECONDS = {"ns": 1, "us": 10**3, "µs": 10**3, "ms": 10**6, "s": 10**9, "m"
 
 
 def parse_bytes(text: str) -> int:
-    """ "512m" → 536870912: powers of 1024; "-1" stays."""
+    """Parse a size such as 512m to bytes, using powers of 1024. -1 is passed through."""
     if text == "-1":
         return -1
     import re
@@ -24,7 +24,7 @@ def parse_bytes(text: str) -> int:
 
 
 def parse_duration(text: str) -> int:
-    """Nanoseconds of a duration as Go writes it: "1h30m", "1.5s", "0"."""
+    """Parse a Go duration such as 1h30m, 1.5s or 0 to nanoseconds."""
     body = text.strip().removeprefix("+")
     if body == "0":
         return 0
@@ -38,7 +38,7 @@ def parse_duration(text: str) -> int:
 
 
 def duration_text(count: int) -> str:
-    """Nanoseconds in Go's form: 90000000000 → "1m30s"."""
+    """Format nanoseconds as a Go duration, such as 1m30s."""
     if not count:
         return "0s"
     whole, rest = divmod(count, 10**9)
@@ -50,7 +50,7 @@ def duration_text(count: int) -> str:
 
 
 def parse_cpus(text: str) -> int:
-    """Billionths of a CPU: "1.5" → 1500000000."""
+    """Parse a CPU count such as 1.5 to billionths of a CPU."""
     try:
         cpus = round(float(text) * 10**9)
     except (ValueError, OverflowError):

@@ -1,6 +1,6 @@
-"""Web addresses: [http://]HOST[:PORT][/PATH], where PORT is the tasks', and the long form address=HOST/PATH,port=8000,strip.
+"""Parses routes: [http://]HOST[:PORT][/PATH], where PORT is the task port, or the long syntax address=HOST/PATH,port=8000,strip.
 
-Compose files, flags and labels have the same settings (`SETTINGS`), each in its own notation.
+Compose files, flags and labels share the settings in `ROUTE_SETTINGS`, each with its own syntax.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ TEXT, BOOLEAN, NUMBER, SIZE, DURATION, STRING_LIST, PAIRS, LINES = (
     "pairs",
     "lines",
 )
-ROUTE_SETTINGS = {  # (field of a WebAddress as the API has it, kind of its value)
+ROUTE_SETTINGS = {  # name → (API field of WebRoute, value type)
     "port": ("Port", NUMBER),
     "tls": ("TLS", TEXT),
     "protocol": ("Protocol", TEXT),
@@ -49,15 +49,13 @@ ROUTE_SETTINGS = {  # (field of a WebAddress as the API has it, kind of its valu
     "proxy_protocol": ("ProxyProtocol", TEXT),
     "raw": ("Raw", LINES),
 }
-_SPEC_ONLY_SETTINGS = ("certificate", "accounts", "errors", "raw")  # who may name them is looked at in the spec alone
-WEB_LABEL = (
-    "shoal.web"  # and shoal.web.port, shoal.web.headers.NAME, …: one address, or several with commas between them
-)
+_SPEC_ONLY_SETTINGS = ("certificate", "accounts", "errors", "raw")  # access to these is checked only in the spec
+WEB_LABEL = "shoal.web"  # comma-separated routes; options are shoal.web.port, shoal.web.headers.NAME, …
 _SCHEMES = {"http://": "off", "https://": ""}
 
 
 def parse_route(text: str) -> dict[str, Any]:
-    """The short form → a WebAddress as the API has it. Raises ValueError."""
+    """Parse the short syntax to the API form of a WebRoute. Raises ValueError."""
     given = text.strip()
     scheme = next((known for known in _SCHEMES if given.lower().startswith(known)), "")
     place, slash, path = given[len(scheme) :].partition("/")
@@ -85,7 +83,7 @@ def normalize_hostname(name: str) -> str:
 
 
 def parse_web_flag(text: str) -> dict[str, Any]:
-    """What --web takes: the short form, or address=…,port=…,header=NAME:VALUE. Raises ValueError."""
+    """Parse --web: the short syntax, or address=…,port=…,headers=NAME:VALUE. Raises ValueError."""
     if "=" not in text.partition("/")[0]:
         return parse_route(text)
     known = ("address", *(name.replace("_", "-") for name in ROUTE_SETTINGS))
@@ -101,7 +99,7 @@ def parse_web_flag(text: str) -> dict[str, Any]:
 
 
 def parse_route_labels(labels: Mapping[str, str]) -> list[dict[str, Any]]:
-    """The web addresses that a service's labels give it. Raises ValueError."""
+    """Return the routes that a service's labels define. Raises ValueError."""
     addresses = labels.get(WEB_LABEL, "")
     found = [parse_route(address) for address in addresses.split(",") if address.strip()]
     for label, value in labels.items() if found else ():
@@ -121,7 +119,7 @@ def parse_route_labels(labels: Mapping[str, str]) -> list[dict[str, Any]]:
 
 
 def _add_setting(found: dict[str, Any], name: str, value: str | None) -> None:
-    """One setting in a text, beside those that are there. Lists may come in parts; pairs are NAME:VALUE."""
+    """Add one setting to a route. Lists accumulate across calls, and pairs are written NAME:VALUE."""
     field, kind = ROUTE_SETTINGS[name]
     if kind == BOOLEAN:
         found[field] = parse_bool_field(name, value)
@@ -150,7 +148,7 @@ def _parse_scalar(kind: str, name: str, value: str) -> int | str:
 
 
 def _to_ascii_hostname(host: str, text: str) -> str:
-    """As it stands in DNS and in requests: lower case, other alphabets by their ASCII form."""
+    """Convert a hostname to the lowercase ASCII (IDNA) form used in DNS and in requests."""
     star, name = ("*.", host[2:]) if host.startswith("*.") else ("", host)
     name = name.rstrip(".").lower()
     if not name.isascii():

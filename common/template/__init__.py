@@ -1,6 +1,7 @@
-"""Go's text/template, as far as Docker's users need it: fields, pipelines, variables, if/with/range, functions.
+"""Implements the subset of Go's text/template that Docker users need: fields, pipelines, variables, if, with, range and functions.
 
-`Template(text, rules).render(value)` is all that others need. Not there, and refused: define, template, block, and methods.
+The entry point is `Template(text, rules).render(value)`. `define`, `template`, `block` and methods are not supported and are
+rejected.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ def _limit_nesting() -> Iterator[None]:
 
 
 class Template:
-    """A parsed template. Raises TemplateError where the text is wrong or does not fit the value."""
+    """Parses and renders a template. Raises TemplateError if it is invalid or does not match the value."""
 
     @_limit_nesting()
     def __init__(self, text: str, rules: Rules | None = None) -> None:

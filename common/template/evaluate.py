@@ -1,4 +1,4 @@
-"""Running a syntax tree over a value."""
+"""Evaluates a template's syntax tree against a value."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _NO_VALUE = object()
 
 
 class Scope:
-    """Variables, inner over outer."""
+    """Holds variables, which shadow those of the outer scope."""
 
     def __init__(self, names: dict[str, Any], rules: Rules, outer: Scope | None = None) -> None:
         self.names = names
@@ -38,7 +38,7 @@ class Scope:
 
 
 class _LoopExit(TemplateError):
-    """{{break}} or {{continue}} on its way to its loop."""
+    """Carries {{break}} or {{continue}} to the enclosing range."""
 
     def __init__(self, kind: str) -> None:
         super().__init__(f"{{{{{kind}}}}} stands in no range")
@@ -120,7 +120,7 @@ def _evaluate(node: Expression, dot: Any, scope: Scope, piped: Any = _NO_VALUE) 
         arguments += [] if piped is _NO_VALUE else [piped]
         if isinstance(node.function, str):
             return scope.rules.call(node.function, arguments)
-        function = _evaluate_path(node.function, dot, scope)  # as .Label "key"
+        function = _evaluate_path(node.function, dot, scope)  # such as .Label "key"
         if not callable(function):
             raise TemplateError(f"{node.function.fields[-1]} is not a function but has arguments")
         return function(*arguments)

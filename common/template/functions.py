@@ -1,4 +1,4 @@
-"""The functions that a template can call: Go's own, and those that Docker adds."""
+"""Defines the template functions: Go's built-ins and Docker's additions."""
 
 from __future__ import annotations
 

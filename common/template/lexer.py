@@ -1,4 +1,4 @@
-"""Cutting a template's text into literal text and actions, and an action into tokens."""
+"""Splits a template into literal text and actions, and actions into tokens."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ _TOKEN = re.compile(
     re.VERBOSE,
 )
 
-_ACTION_STEPS = 3  # steps that reading one takes, beside its tokens
+_ACTION_STEPS = 3  # steps charged per action, in addition to its tokens
 _COMMENT = re.compile(r"\s*/\*.*?\*/\s*(-)?\}\}", re.DOTALL)
 _CLOSING = re.compile(r"(\s+-)?\}\}")
 
 
 class Token(NamedTuple):
-    """`spaced`: white space stands before it, so `.A .B` is two arguments and `.A.B` one path."""
+    """Holds a token. `spaced` means that whitespace precedes it, which distinguishes the arguments `.A .B` from the path `.A.B`."""
 
     kind: str
     text: str
@@ -38,7 +38,7 @@ class Token(NamedTuple):
 
 
 def tokenize_template(text: str, rules: Rules) -> Iterator[tuple[str, list[Token] | None]]:
-    """(literal, tokens of the action behind it); the last one has None. `{{-` and `-}}` trim the text beside them."""
+    """Yield each literal with the tokens of the action after it, or None for the last. `{{-` and `-}}` trim adjacent whitespace."""
     position, trim = 0, False
     while True:
         start = text.find("{{", position)
@@ -54,7 +54,7 @@ def tokenize_template(text: str, rules: Rules) -> Iterator[tuple[str, list[Token
 
 
 def _tokenize_action(text: str, position: int, rules: Rules) -> tuple[list[Token], int, bool]:
-    """Tokens up to the closing braces, the place behind them, and whether they trim what follows."""
+    """Return an action's tokens, the position after its closing braces, and whether they trim the following text."""
     comment = _COMMENT.match(text, position)
     if comment:
         return [], comment.end(), bool(comment[1])
@@ -78,7 +78,7 @@ def _tokenize_action(text: str, position: int, rules: Rules) -> tuple[list[Token
 
 
 def unquote(token: Token) -> str:
-    """The value of a string literal."""
+    """Return the value of a string literal."""
     if token.kind == "raw":
         return token.text[1:-1]
     body = token.text[1:-1].replace("\\'", "'")

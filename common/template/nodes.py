@@ -1,4 +1,4 @@
-"""The syntax tree of a template."""
+"""Defines the syntax tree of a template."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ class Literal(NamedTuple):
 
 
 class Path(NamedTuple):
-    """Fields below a start: "." (the dot), "$name" (a variable), or an expression in parentheses."""
+    """Accesses fields, starting from the dot, a variable or a parenthesized expression."""
 
     start: str | Pipe
     fields: tuple[str, ...]
 
 
 class Call(NamedTuple):
-    """A function with arguments; a `Path` with arguments is a method call (`.Label "x"`)."""
+    """Calls a function. If `function` is a Path, it is a method call such as `.Label "x"`."""
 
     function: str | Path
     arguments: tuple[Expression, ...]
 
 
 class Pipe(NamedTuple):
-    """`steps`, each one's result the last argument of the next; `declares` names of variables that receive it."""
+    """Passes the result of each step as the last argument of the next. The variables in `declares` receive the final result."""
 
     steps: tuple[Expression, ...]
     declares: tuple[str, ...] = ()
@@ -43,7 +43,7 @@ class Output(NamedTuple):
 
 
 class Block(NamedTuple):
-    """if, with, range: `kind`, its pipeline, what it holds and its else part."""
+    """Represents an if, with or range block. `otherwise` is its else branch."""
 
     kind: str
     pipe: Pipe
@@ -52,7 +52,7 @@ class Block(NamedTuple):
 
 
 class LoopControl(NamedTuple):
-    """break or continue."""
+    """Represents break or continue."""
 
     kind: str
 

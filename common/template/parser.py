@@ -1,4 +1,4 @@
-"""From tokens to the syntax tree."""
+"""Builds a template's syntax tree from its tokens."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _CONSTANTS = {"true": True, "false": False, "nil": None}
 
 
 def parse(text: str, rules: Rules) -> tuple[Node, ...]:
-    """Raises TemplateError."""
+    """Parse a template. Raises TemplateError."""
     reader = _NodeParser(tokenize_template(text, rules))
     nodes, stop = reader.parse_until(())
     assert not stop
@@ -23,13 +23,13 @@ def parse(text: str, rules: Rules) -> tuple[Node, ...]:
 
 
 class _NodeParser:
-    """Reads literal text and actions in order, blocks within blocks."""
+    """Parses literal text and actions, including nested blocks."""
 
     def __init__(self, parts: Iterator[tuple[str, list[Token] | None]]) -> None:
         self._parts = parts
 
     def parse_until(self, stops: tuple[str, ...]) -> tuple[tuple[Node, ...], list[Token]]:
-        """Nodes up to an action that starts with one of `stops`, and that action's tokens."""
+        """Return the nodes up to an action that starts with one of `stops`, and that action's tokens."""
         nodes: list[Node] = []
         for literal, tokens in self._parts:
             if literal:
@@ -76,7 +76,7 @@ def _pipeline(tokens: list[Token]) -> Pipe:
 
 
 class _PipelineParser:
-    """Reads the pipeline of one action."""
+    """Parses the pipeline of one action."""
 
     def __init__(self, tokens: list[Token]) -> None:
         self._tokens = [*tokens, _END]
@@ -94,7 +94,7 @@ class _PipelineParser:
         return Pipe(tuple(steps), names, assigns)
 
     def _declaration(self) -> tuple[tuple[str, ...], bool]:
-        """`$a :=`, `$a, $b :=` or `$a =` at the front."""
+        """Parse a leading `$a :=`, `$a, $b :=` or `$a =`."""
         head = self._tokens[self._position : self._position + 4]
         kinds = " ".join(token.text if token.text == "," else token.kind for token in head)
         for form in ("variable assign", "variable , variable assign"):
@@ -157,5 +157,5 @@ class _PipelineParser:
 
 
 def _number(text: str) -> float:
-    """Go's whole numbers have 64 bits."""
+    """Parse a number. Literals too long for Go's 64-bit integers become floats."""
     return float(text) if len(text) > 19 or any(mark in text for mark in ".eE") else int(text)

@@ -1,4 +1,4 @@
-"""What the templates of one place may do, and what is wrong with one, as the sentence that its writer reads."""
+"""Defines template errors, and the functions and resource budget available to a template."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import Any
 
 from common.errors import InvalidArgument
 
-_STEP_COST, _ITEM_COST = 100, 10  # characters that a step, and an entry of a map or list, count as
-_MAX_MESSAGE_LENGTH = 1000  # characters of that sentence: values may be in it
+_STEP_COST, _ITEM_COST = 100, 10  # in characters, per step and per collection item
+_MAX_MESSAGE_LENGTH = 1000  # messages can contain values
 
 
 class TemplateError(InvalidArgument):
@@ -18,12 +18,14 @@ class TemplateError(InvalidArgument):
 
 
 class TemplateArgumentError(TemplateError):
-    """A function cannot do with these values what it does with others."""
+    """Reports invalid arguments to a template function."""
 
 
 class Rules:
-    """`functions` by name; `work`: what all of them together may cost, in characters that are read or made, a step being 100 of them;
-    `strict`: a key that a map lacks is a mistake."""
+    """Holds the available functions and a budget that all templates using these rules share.
+
+    `work` is the budget in characters read or produced, and each step costs 100. With `strict`, a missing map key is an error.
+    """
 
     def __init__(
         self, functions: Mapping[str, Callable[..., Any]], work: float = math.inf, *, strict: bool = False
@@ -33,7 +35,7 @@ class Rules:
         self._budget = work
 
     def charge(self, *values: Any, count: int = 1) -> None:
-        """Count one, or several, that have to do with these."""
+        """Charge `count` steps plus the size of `values`. Raises TemplateError if the budget is exhausted."""
         sizes = (
             len(value) * (1 if isinstance(value, str) else _ITEM_COST) for value in values if hasattr(value, "__len__")
         )
@@ -42,7 +44,7 @@ class Rules:
             raise TemplateError("it takes too many steps or makes too much text: loop less often")
 
     def call(self, name: str, arguments: list[Any]) -> Any:
-        """Raises TemplateError for an unknown one, or arguments that do not fit."""
+        """Call a function. Raises TemplateError if it is unknown or its arguments are invalid."""
         if name not in self.functions:
             raise TemplateError(f'function "{name}" not defined. Known are: {", ".join(self.functions)}')
         self.charge(*arguments)

@@ -1,4 +1,4 @@
-"""Values as Go sees them: looking up fields, truth, and printing."""
+"""Implements Go's semantics for field lookup, truthiness and printing."""
 
 from __future__ import annotations
 
@@ -9,8 +9,11 @@ from common.template.rules import TemplateError
 
 
 class MissingField:
-    """A field that is not there. It is false; printing it is an error for a field of an object (upper case, as Go's
-    fields), and "<no value>" for a key of a map."""
+    """Represents a missing field, which is falsy.
+
+    Printing it is an error if the name is capitalized like a Go struct field. Otherwise it is a map key and prints as `<no
+    value>`.
+    """
 
     def __init__(self, name: str, known: Mapping[str, Any]) -> None:
         self.name = name
@@ -21,7 +24,7 @@ class MissingField:
 
 
 def lookup(value: Any, name: str) -> Any:
-    """The field `name` of a value. Raises TemplateError where the value has no fields at all."""
+    """Return the field `name` of a value. Raises TemplateError if the value cannot have fields."""
     if isinstance(value, MissingField):
         raise value.error()
     if isinstance(value, Mapping):
@@ -41,7 +44,7 @@ def type_name(value: Any) -> str:
 
 
 def format_value(value: Any, nested: bool = False) -> str:
-    """The text of a value as Go's fmt prints it."""
+    """Format a value as Go's fmt package does."""
     if isinstance(value, MissingField):
         if value.name[:1].isupper():
             raise value.error()

@@ -1,1 +1,5 @@
-"""Labels of Traefik, versions 2 and 3, as web addresses: for people whose compose files have them (its Docker and Swarm providers)."""
+"""Translates the labels of Traefik 2 and 3 (Docker and Swarm providers) into routes, so that existing compose files keep working.
+
+Translation fails closed: a router that may restrict access in an unsupported way produces no route, and the requests it would
+match are blocked.
+"""

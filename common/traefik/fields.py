@@ -1,4 +1,4 @@
-"""The settings of one router, service or middleware, as its labels have them. Who asks for one has understood it; `left` are the others."""
+"""Reads the labels of one router, service or middleware, and tracks which were read so that the rest can be reported as unsupported."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from common.notation.fields import parse_bool_field
 
 
 class LabelFields:
-    """`given`: by what stands behind the name of the router, service or middleware. Upper and lower case are the same."""
+    """Holds settings keyed by the part of the label after the object's name. Keys are case-insensitive."""
 
     def __init__(self, given: Mapping[str, str]) -> None:
         self._values = {name.lower(): value.strip() for name, value in given.items()}
@@ -20,7 +20,7 @@ class LabelFields:
         return [name for name in self._values if name not in self._read]
 
     def mark_unsupported(self, name: str) -> None:
-        """It was read, but not understood."""
+        """Mark a setting as unsupported although it has been read."""
         self._read.discard(name)
 
     def get_str(self, name: str) -> str:
@@ -28,20 +28,20 @@ class LabelFields:
         return self._values.get(name, "")
 
     def get_list(self, name: str) -> list[str]:
-        """name=a,b or name[0]=a, name[1]=b."""
+        """Return a list written as name=a,b or as name[0]=a and name[1]=b."""
         known = [key for key in self._values if key == name or key.startswith(f"{name}[")]
         return [word.strip() for key in known for word in self.get_str(key).split(",") if word.strip()]
 
     def get_int(self, name: str, usual: int = 0) -> int:
-        """Raises ValueError."""
+        """Return an integer setting, or the default `usual`. Raises ValueError."""
         return int(self.get_str(name) or usual)
 
     def is_enabled(self, name: str) -> bool:
-        """Whether it is switched on, by itself or by any setting below it. Raises ValueError."""
+        """Return whether a feature is enabled, either explicitly or by any setting nested under it. Raises ValueError."""
         below = self.get_nested(name)
         return parse_bool_field(name, self.get_str(name)) if self._values.get(name) else bool(below)
 
     def get_nested(self, name: str) -> dict[str, str]:
-        """What is under it, by the names that users chose and as they wrote them."""
+        """Return the settings nested under `name`, with keys in their original case."""
         known = [key for key in self._values if key.startswith(f"{name}.")]
         return {self._original_names[key][len(name) + 1 :]: self.get_str(key) for key in known}

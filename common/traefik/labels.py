@@ -1,4 +1,4 @@
-"""A service's labels → its web addresses, and in words what of them is not understood."""
+"""Translates a service's Traefik labels into routes, with warnings for those that are not supported."""
 
 from __future__ import annotations
 
@@ -20,28 +20,27 @@ from common.traefik.rule import HostPath, find_possible_matches, parse_rule
 from common.webchecks import check_route
 
 _HTTP, _ROUTERS, _SERVICES, _MIDDLEWARES = "traefik.http.", "routers", "services", "middlewares"
-# Which network Traefik takes, and whether a container is one of its own, is no matter here.
+# Traefik's choice of networks and containers does not apply here.
 _IGNORED_LABELS = ("traefik.enable", "traefik.docker.", "traefik.swarm.", "traefik.constraint", "traefik.tags")
-# Names of entry points that everybody reaches. Users choose them, and others may be for their own network.
+# Names of public entry points. Users choose the names, so any other may be restricted to a private network.
 _PUBLIC_ENTRY_POINT = re.compile(r"((web|https?|secure|insecure|tls|ssl|public|external|80|443)[-_]?)+")
 _TLS_ENTRY_POINT = re.compile(r"(?<!in)secure|https|tls|ssl|443")
-_HTTPS_REDIRECT_NAME = re.compile(
-    "redirect.*https|https.*redirect"
-)  # middlewares that often stand elsewhere, and protect nothing
-_LABEL_PROVIDERS = ("docker", "swarm")  # providers of what stands in labels: NAME@docker
+# harmless middlewares that are often defined elsewhere
+_HTTPS_REDIRECT_NAME = re.compile("redirect.*https|https.*redirect")
+_LABEL_PROVIDERS = ("docker", "swarm")  # providers that read labels, as in NAME@docker
 _PROTOCOLS = {"": "", "http": "", "h2c": "h2c", "https": "https"}
-_ACCESS_FIELDS = ("users", "allow", "exact")  # fields that keep people out
+_ACCESS_FIELDS = ("users", "allow", "exact")
 
 
 class TraefikRoutes(NamedTuple):
-    """`notes`: a sentence for each label that is not understood, and for each router that therefore gives no address."""
+    """Holds the routes. `notes` has a warning for each unsupported label and each skipped router."""
 
     addresses: tuple[WebRoute, ...] = ()
     notes: tuple[str, ...] = ()
 
 
 class Middleware(NamedTuple):
-    """A middleware of a router. `label`: up to its kind."""
+    """Holds one middleware of a router. `label` is its label prefix, including the kind."""
 
     kind: str
     label: str
@@ -49,7 +48,7 @@ class Middleware(NamedTuple):
 
 
 class RouteCandidate(NamedTuple):
-    """One router's way to an address. `onward`: to HTTPS, where another one answers."""
+    """Holds a route produced by one router. `onward` means that the router only redirects to HTTPS."""
 
     address: WebRoute
     priority: int
@@ -83,7 +82,7 @@ class Restriction(NamedTuple):
 
 @lru_cache(maxsize=1000)
 def translate_labels(labels: frozenset[tuple[str, str]]) -> TraefikRoutes:
-    """`labels`: those that begin with traefik."""
+    """Translate the labels that start with `traefik.` into routes."""
     return _Translator(dict(labels)).translate()
 
 
@@ -97,7 +96,7 @@ class _Translator:
         self._notes = [
             f"label {name} is not understood" for name in sorted(labels) if not name.lower().startswith(known)
         ]
-        self._used: dict[str, LabelFields] = {}  # by the beginning of their labels
+        self._used: dict[str, LabelFields] = {}  # by label prefix
         self._restrictions: list[Restriction] = []
 
     def translate(self) -> TraefikRoutes:
@@ -114,14 +113,14 @@ class _Translator:
         return TraefikRoutes(addresses, (*self._notes, *(f"{label} is not understood" for label in left)))
 
     def _translate_router(self, name: str) -> list[RouteCandidate]:
-        """None where anything of the router cannot be kept that may protect the service."""
+        """Return a router's routes, or none if it has an unsupported setting that may protect the service."""
         used = dict(self._used)
         router = self._fields(_ROUTERS, name)
         try:
             tls, steps = _tls_mode(router), [*self._resolve_middlewares(router.get_list("middlewares"))]
             onward = tls == TLS_OFF and any(step.kind == REDIRECT for step in steps)
             if onward and "regexp(" in router.get_str("rule").lower():
-                return []  # from HTTP to HTTPS for all names: so it is here anyway
+                return []  # a catch-all redirect to HTTPS, which is already the default
             where = parse_rule(router.get_str("rule"))
             target = replace(self._backend_settings(router), tls=tls)
             priority = _read_priority(router)
@@ -166,7 +165,7 @@ class _Translator:
         return tuple(routes.values())
 
     def _backend_settings(self, router: LabelFields) -> WebRoute:
-        """What the router's service says of its tasks."""
+        """Return a route with the backend settings of the router's service."""
         known = self._sections[_SERVICES]
         name, _, provider = router.get_str("service").lower().partition("@")
         if (provider and provider not in _LABEL_PROVIDERS) or (name and known and name not in known):
@@ -207,7 +206,7 @@ class _Translator:
         return self._used.setdefault(f"{_HTTP}{section}.{name}", LabelFields(self._sections[section][name]))
 
     def _merge_candidates(self, ways: Iterable[RouteCandidate]) -> Iterator[WebRoute]:
-        """One address a place, as the router has it that would answer there. HTTP is left as it is where a router answers it."""
+        """Yield one route per host and path, from the router that Traefik would pick. Plain HTTP stays enabled if a router serves it."""
         places: defaultdict[str, list[RouteCandidate]] = defaultdict(list)
         for way in ways:
             places[way.address.host_path].append(way)
@@ -258,10 +257,10 @@ def _is_valid(address: WebRoute) -> bool:
 
 
 def _apply_middlewares(steps: Iterable[Middleware], address: WebRoute) -> WebRoute:
-    """Raises ValueError with the middleware that is not understood."""
+    """Apply the middlewares to a route. Raises ValueError naming an unsupported one."""
     for step in steps:
         if address.redirect:
-            break  # such requests never come to what is behind
+            break  # redirected requests never reach later middlewares
         try:
             address = apply_middleware(step.kind, step.fields, address)
         except (ValueError, InvalidArgument) as error:
@@ -271,7 +270,7 @@ def _apply_middlewares(steps: Iterable[Middleware], address: WebRoute) -> WebRou
 
 
 def _tls_mode(router: LabelFields) -> str:
-    """Entry points have names of their users' choice."""
+    """Infer the TLS mode from the router's settings and the user-chosen names of its entry points."""
     names = [name.lower() for name in router.get_list("entrypoints")]
     for name in ("tls.certresolver", "tls.domains", "rulesyntax"):
         router.get_str(name), router.get_nested(name)
@@ -286,7 +285,7 @@ def _tls_mode(router: LabelFields) -> str:
 
 
 def _group_labels(labels: Mapping[str, str], begin: str) -> dict[str, dict[str, str]]:
-    """By name: the rest of each label, with its value."""
+    """Group the labels that have the prefix `begin` by object name, keyed by the rest of the label."""
     found: defaultdict[str, dict[str, str]] = defaultdict(dict)
     for label, value in sorted(labels.items()):
         if label.lower().startswith(begin):
@@ -300,5 +299,5 @@ def _has_kind(kind: str, label: str) -> bool:
 
 
 def _is_disabled(fields: LabelFields) -> bool:
-    """compress=false"""
+    """Return whether a middleware is disabled, as in compress=false."""
     return parse_bool_field("it", fields.get_str("") or "true") is False

@@ -1,6 +1,6 @@
-"""What middlewares make of an address.
+"""Applies Traefik middlewares to a route.
 
-Where one decides who may come in, or what the tasks get, nothing of it may be left out: the address would be open to others, or broken.
+A middleware that controls access or changes requests must be translated completely, or the route would be exposed or broken.
 """
 
 from __future__ import annotations
@@ -17,18 +17,19 @@ from common.notation.units import parse_duration
 from common.traefik.fields import LabelFields
 
 REDIRECT = "redirectscheme"
+# safe to omit
 IGNORED_MIDDLEWARES = (
     "retry",
     "circuitbreaker",
     "inflightreq",
     "contenttype",
     "errors",
-)  # an address is as safe without them
-# Middlewares that never decide who has access.
+)
+# Middlewares that never restrict access.
 UNRESTRICTIVE = (REDIRECT, "addprefix", "buffering", "compress", "headers", "ratelimit", "stripprefix")
 _SECOND = 1_000_000_000  # nanoseconds
 _WINDOWS = {"s": 1, "m": 60, "h": 3600}
-_BOOLEAN_HEADERS = {  # settings of `headers`, with what they set
+_BOOLEAN_HEADERS = {  # boolean options of `headers`, and the header each sets
     "framedeny": ("X-Frame-Options", "DENY"),
     "contenttypenosniff": ("X-Content-Type-Options", "nosniff"),
     "browserxssfilter": ("X-XSS-Protection", "1; mode=block"),
@@ -42,7 +43,7 @@ _STRING_HEADERS = {
     "permissionspolicy": "Permissions-Policy",
     "featurepolicy": "Feature-Policy",
 }
-# Requests are led to HTTPS anyway, where the header of HSTS is sent.
+# These are redundant: requests are already redirected to HTTPS, where the HSTS header is sent.
 _REDUNDANT_OPTIONS = (
     "sslredirect",
     "ssltemporaryredirect",
@@ -54,7 +55,7 @@ _REDUNDANT_OPTIONS = (
 
 
 def apply_middleware(kind: str, fields: LabelFields, address: WebRoute) -> WebRoute:
-    """Raises ValueError for one that cannot be said by an address."""
+    """Return the route with a middleware applied. Raises ValueError if a route cannot express it."""
     if kind not in _HANDLERS:
         raise ValueError("x-shoal.web has `login` for that" if kind == "forwardauth" else "it is not understood")
     return _HANDLERS[kind](fields, address)
@@ -68,8 +69,10 @@ def _redirect_scheme(fields: LabelFields, address: WebRoute) -> WebRoute:
 
 
 def _redirect_regex(fields: LabelFields, address: WebRoute) -> WebRoute:
-    """One that leads to the same path of another host, as from www.example.com to example.com. Others are of single paths: the address
-    works without. Raises InvalidArgument for what is no expression."""
+    """Apply a redirect to the same path on another host, such as from www.example.com to example.com.
+
+    Other redirects affect only single paths, so the route works without them. Raises InvalidArgument for an invalid regex.
+    """
     fields.get_str("permanent")
     scheme, path = "http" if address.tls == TLS_OFF else "https", f"{address.path}/a?b=c"
     url = f"{scheme}://{address.host}{path}"
@@ -130,7 +133,7 @@ def _ip_allowlist(fields: LabelFields, address: WebRoute) -> WebRoute:
 
 
 def _rate_limit(fields: LabelFields, address: WebRoute) -> WebRoute:
-    """`average` in each period and `burst` beside them: what Traefik lets through is let through here."""
+    """Convert `average` per period plus `burst` to a rate that admits everything Traefik would."""
     average, burst, period = fields.get_int("average"), fields.get_int("burst", 1), fields.get_str("period") or "1s"
     seconds = parse_duration(f"{period}s" if period.isdecimal() else period) / _SECOND
     if not average or not seconds:

@@ -1,7 +1,7 @@
-"""A router's rule → the places that it leads to: Host(`a.example`) && (PathPrefix(`/api`) || Path(`/login`)).
+"""Parses a router rule, such as Host(`a.example`) && (PathPrefix(`/api`) || Path(`/login`)), into the hosts and paths it matches.
 
-Version 2 has several values in one matcher, version 3 one. What else they match by (headers, methods, expressions) has no place in a
-web address.
+Traefik 2 allows several values per matcher, and Traefik 3 only one. Routes cannot express other matchers, such as headers,
+methods and regular expressions.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 _TOKENS = re.compile(r"""\s*(&&|\|\||[!(),]|`[^`]*`|"[^"]*"|\w+)""")
-_MAX_COMBINATIONS = 100  # places of one rule
+_MAX_COMBINATIONS = 100  # per rule
 
 
 class HostPath(NamedTuple):
-    """`exact`: this path alone, not those below it."""
+    """Matches a host and a path prefix, or only that path if `exact` is set."""
 
     host: str
     path: str = ""
@@ -30,17 +30,20 @@ class Matcher(NamedTuple):
         return f"{self.name}(`{self.value}`)"
 
 
-Conjunction = tuple[Matcher, ...]  # one way to fulfil a rule
+Conjunction = tuple[Matcher, ...]  # one alternative of a rule; all of its matchers must match
 
 
 def parse_rule(rule: str) -> list[HostPath]:
-    """Raises ValueError for what cannot be said by hosts and paths: nothing of the rule holds then, as the rest may be for others."""
+    """Return the hosts and paths that a rule matches.
+
+    Raises ValueError if any part is unsupported, because dropping that part could admit requests that the rule excludes.
+    """
     ways = _RuleParser(rule).parse()
     return list(dict.fromkeys(place for way in ways for place in _resolve_conjunction(way)))
 
 
 def find_possible_matches(rule: str) -> list[HostPath]:
-    """Return places that cover every request the rule could match. An empty host stands for any host.
+    """Return hosts and paths that cover every request the rule could match. An empty host stands for any host.
 
     Negations and unsupported matchers are assumed to match, and so is a rule that cannot be parsed.
     """
@@ -127,7 +130,7 @@ def _tokenize(rule: str) -> Iterator[str]:
 
 
 def _resolve_conjunction(way: Conjunction) -> Iterator[HostPath]:
-    """None where no request fulfils all of it."""
+    """Yield the host and path that satisfy all matchers, or nothing if they contradict each other."""
     for matcher in way:
         if not _is_supported(matcher):
             raise ValueError(f"{matcher} is not understood")

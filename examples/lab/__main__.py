@@ -1,4 +1,4 @@
-"""`python -m examples.lab`: the command line of the lab."""
+"""Runs the lab's command line: `python -m examples.lab`."""
 
 import sys
 

@@ -1,9 +1,9 @@
-"""The first process of a host: gives it a name, mounts of its own and its disk, says its pid, and becomes its init.
+"""Runs as a host's first process: sets up its hostname, mounts and disk, prints its pid, and execs its init.
 
-    boot NAME DISK ALL-DISKS CODE HOSTS-FILE CGROUPS      the last one: JSON, [[mount point, file system, options], …]
+    boot NAME DISK ALL-DISKS CODE HOSTS-FILE CGROUPS      CGROUPS is JSON: [[mount point, file system, options], …]
 
-It runs inside the host's new namespaces, with the rack's mounts still in place. One process, since a program for each of fifty steps
-costs more than they do; and without any module of the project, as it is to start fast.
+It runs in the host's new namespaces, with the rack's mounts still in place. To start fast, it performs all fifty steps in one
+process and imports nothing from the project.
 """
 
 import ctypes
@@ -12,7 +12,7 @@ import os
 import socket
 import sys
 
-MS_BIND, MNT_DETACH = 4096, 2  # mount(2), umount2(2)
+MS_BIND, MNT_DETACH = 4096, 2  # flags of mount(2) and umount2(2)
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -37,7 +37,7 @@ def read_text(path: str) -> str:
 
 
 def set_up_host(name: str, disk: str, disks: str, code: str) -> None:
-    """Everything but control groups and /proc, which is still the machine's."""
+    """Set up the hostname and all mounts except cgroups and /proc, which is still the machine's."""
     socket.sethostname(name)
     for folder in ("shoal", "etc", "etc.work", "lib", "lib.work", "tmp"):
         os.makedirs(f"{disk}/{folder}", exist_ok=True)
@@ -47,7 +47,7 @@ def set_up_host(name: str, disk: str, disks: str, code: str) -> None:
     os.makedirs("/var/lib/shoal", exist_ok=True)
     mount("none", "/var/lib/shoal", source=f"{disk}/shoal", flags=MS_BIND)
 
-    # The code stays to be seen where the host's own mounts would hide it.
+    # Keep the source tree visible even if the host's own mounts hide its path.
     kept = os.open(code, os.O_RDONLY)
     for other in os.listdir(disks):
         if f"{disks}/{other}" != disk:
@@ -55,7 +55,7 @@ def set_up_host(name: str, disk: str, disks: str, code: str) -> None:
     mount("none", "/tmp", source=f"{disk}/tmp", flags=MS_BIND)
     mount("tmpfs", "/run", "mode=755")
     mount("tmpfs", "/dev/shm", "mode=1777")
-    _libc.mount(b"mqueue", b"/dev/mqueue", b"mqueue", ctypes.c_ulong(0), None)  # not every kernel has them
+    _libc.mount(b"mqueue", b"/dev/mqueue", b"mqueue", ctypes.c_ulong(0), None)  # not every kernel supports it
     if not os.path.isdir(f"{code}/examples"):
         os.makedirs(code, exist_ok=True)
         mount("none", code, source=f"/proc/self/fd/{kept}", flags=MS_BIND)
@@ -80,12 +80,12 @@ def mount_cgroups(hierarchies: list[list[str]]) -> None:
         for one in read_text(f"{top}/cgroup.controllers").split():
             try:
                 write_text(f"{top}/cgroup.subtree_control", f"+{one}")
-            except OSError:  # some cannot be passed on everywhere
+            except OSError:  # some controllers cannot be delegated on every system
                 continue
 
 
 def main(name: str, disk: str, disks: str, code: str, hosts: str, cgroups: str) -> None:
-    pid = os.readlink("/proc/self")  # as the machine sees it
+    pid = os.readlink("/proc/self")  # in the machine's PID namespace
     names = read_text(hosts)
     set_up_host(name, disk, disks, code)
     mount_cgroups(json.loads(cgroups))
@@ -100,5 +100,5 @@ def main(name: str, disk: str, disks: str, code: str, hosts: str, cgroups: str) 
 if __name__ == "__main__":
     try:
         main(*sys.argv[1:])
-    finally:  # not where it becomes the init
+    finally:  # not reached after a successful exec
         print("failed", flush=True)

@@ -1,5 +1,7 @@
-"""A clock of its own for every host, which may jump: all hosts have the machine's kernel, so their daemons preload a library that adds
-an offset to the time of day. Nothing that runs already in a container sees it, and no monotonic clock jumps, as on real machines.
+"""Gives each host an adjustable wall clock.
+
+All hosts share the machine's kernel, so their daemons preload a library that adds an offset to the time of day. Processes in
+containers do not see it. As on real machines, monotonic clocks never jump.
 """
 
 from __future__ import annotations
@@ -11,13 +13,13 @@ from common.durable import write_file
 from examples.lab.layout import LabError
 from examples.lab.processes import run
 
-LIBRARY_PATH, OFFSET_PATH = "run/clock.so", "run/clock-offset"  # in a host's root
+LIBRARY_PATH, OFFSET_PATH = "run/clock.so", "run/clock-offset"  # relative to a host's root
 _SOURCE = Path(__file__).with_suffix(".c")
-_CLOCK_GETTIME = {"x86_64": 228, "aarch64": 113}  # number of clock_gettime
+_CLOCK_GETTIME = {"x86_64": 228, "aarch64": 113}  # syscall number by architecture
 
 
 def install(root: Path) -> str:
-    """Put the library into a host; the setting that a daemon needs in its environment. Raises LabError without tcc."""
+    """Compile the library into a host and return the environment setting that loads it. Requires tcc. Raises LabError."""
     number = _CLOCK_GETTIME.get(platform.machine())
     if number is None:
         raise LabError(f"hosts cannot have clocks of their own on {platform.machine()}")

@@ -1,7 +1,7 @@
-"""A cluster on a lab's hosts: forming it by `swarm init` and `swarm join`, looking at it, waiting for what should come about.
+"""Forms a cluster on a lab's hosts with `swarm init` and `swarm join`, inspects it, and waits for conditions.
 
-Works by the docker command line alone, on anything that is a `Machine`: a host of this lab, or a virtual one. Questions go to the first
-manager that answers them; one that is off, frozen or without a quorum is passed over.
+It uses only the docker CLI, so it works on any `Machine`, including virtual ones. Queries go to the first manager that responds,
+skipping any that is off, frozen or without a quorum.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from examples.lab.layout import LabError
 from examples.lab.processes import wait_for_condition
 
 PORT = 2377
-MANAGER_TIMEOUT = 5.0  # seconds after which a manager that does not answer is passed over
+MANAGER_TIMEOUT = 5.0  # seconds before an unresponsive manager is skipped
 _TASK_FORMAT = "{{.Name}} on {{.Node}}, wanted {{.DesiredState}}: {{.CurrentState}} {{.Error}}"
 
 
 class Machine(Protocol):
-    """What a cluster needs of a host."""
+    """The interface that a cluster needs from a host."""
 
     @property
     def name(self) -> str: ...
@@ -30,7 +30,7 @@ class Machine(Protocol):
     @property
     def is_manager(self) -> bool: ...
     def docker(self, *arguments: str, timeout: float = ...) -> str:
-        """The docker command line against the host's daemon; its output. Raises LabError where it fails."""
+        """Run the docker CLI against the host's daemon and return its output. Raises LabError on failure."""
 
 
 M = TypeVar("M", bound=Machine)
@@ -39,7 +39,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Node:
-    """A line of `node ls`."""
+    """One row of `node ls`."""
 
     id: str
     host: str
@@ -50,7 +50,7 @@ class Node:
 
 @dataclass(frozen=True)
 class Task:
-    """A line of `service ps`."""
+    """One row of `service ps`."""
 
     id: str
     name: str
@@ -62,7 +62,7 @@ class Task:
 
 class Cluster(Generic[M]):
     def __init__(self, machines: Sequence[M], *, pace: float = 1.0) -> None:
-        """`pace`: how much longer than usual everything may take, as on machines that are emulated."""
+        """Wrap the machines. `pace` multiplies all timeouts, for example on emulated machines."""
         self.machines = list(machines)
         self.pace = pace
 
@@ -71,7 +71,7 @@ class Cluster(Generic[M]):
         return [machine for machine in self.machines if machine.is_manager]
 
     def form(self) -> None:
-        """Make the first manager's node a cluster, and let all others join it by its tokens."""
+        """Initialize a cluster on the first manager and join all other hosts to it."""
         first = self.managers[0]
         for machine in self.machines:
             self.until(lambda at=machine: self.manages(at), f"the manager on {machine.name} answers")  # type: ignore[misc]
@@ -86,22 +86,22 @@ class Cluster(Generic[M]):
         self.until_ready()
 
     def manages(self, machine: M) -> bool:
-        """Whether the machine's manager answers; it may raise LabError, too."""
+        """Return whether the machine's manager responds. It may also raise LabError."""
         return bool(machine.docker("node", "ls"))
 
     def join(self, machine: M, by: M | None = None) -> None:
-        """Let a machine join in its role, by a manager that is a member (the first that answers, by default)."""
+        """Join a machine in its role through the manager `by`, which defaults to the first that responds."""
         by = by or self.speaker()
         _join(machine, by, _join_token(by, machine))
 
-    # Asking
+    # Queries
 
     def ask(self, *arguments: str, timeout: float = MANAGER_TIMEOUT, without: Sequence[M] = ()) -> str:
-        """The docker command line against the first manager that answers. Raises LabError with every manager's reason."""
+        """Run the docker CLI against the first manager that responds. Raises LabError with each manager's error."""
         return self.first(lambda machine: machine.docker(*arguments, timeout=timeout * self.pace), without)
 
     def first(self, question: Callable[[M], T], without: Sequence[M] = ()) -> T:
-        """What the first manager says to which the question does not fail. Raises LabError with every manager's reason."""
+        """Call `question` on each manager until one succeeds, and return the result. Raises LabError with each manager's error."""
         reasons = []
         for machine in self.managers:
             if machine not in without:
@@ -112,7 +112,7 @@ class Cluster(Generic[M]):
         raise LabError("no manager answers\n" + "\n".join(reasons))
 
     def speaker(self) -> M:
-        """The first manager that answers questions about the cluster. Raises LabError."""
+        """Return the first manager that responds. Raises LabError."""
         name = self.ask("info", "--format", "{{.Name}}").strip()
         return next(machine for machine in self.managers if machine.name == name)
 
@@ -121,7 +121,7 @@ class Cluster(Generic[M]):
         return [Node(v["ID"], v["Hostname"], v["Status"], v["Availability"], v["ManagerStatus"]) for v in lines]
 
     def leader(self) -> M:
-        """Raises LabError while there is none."""
+        """Return the leader. Raises LabError if there is none."""
         return self._find_machine(next((node.host for node in self.nodes() if node.manager == "Leader"), ""))
 
     def _find_machine(self, host: str) -> M:
@@ -131,7 +131,7 @@ class Cluster(Generic[M]):
         raise LabError("the cluster has no leader" if not host else f"the cluster's node {host} is no host of the lab")
 
     def tasks(self, service: str) -> list[Task]:
-        """All that are known, those of the past too."""
+        """Return all of a service's tasks, including finished ones."""
         lines = self._query_rows("service", "ps", "--no-trunc", service)
         return [
             Task(v["ID"], v["Name"], v["Node"], v["DesiredState"], v["CurrentState"].partition(" ")[0], v["Error"])
@@ -139,7 +139,7 @@ class Cluster(Generic[M]):
         ]
 
     def running(self, service: str) -> list[Task]:
-        """Those that should run and do."""
+        """Return the tasks whose desired and current states are both Running."""
         return [task for task in self.tasks(service) if (task.desired, task.state) == ("Running", "Running")]
 
     def _query_rows(self, *arguments: str) -> list[dict[str, Any]]:
@@ -148,7 +148,7 @@ class Cluster(Generic[M]):
     # Waiting
 
     def until(self, condition: Callable[[], object], what: str, *, timeout: float = 30.0) -> float:
-        """Wait for a condition, which may fail with LabError meanwhile; the seconds it took. Raises LabError naming `what`."""
+        """Wait for a condition, retrying on LabError, and return the seconds it took. Raises LabError naming `what`."""
         started, last = time.monotonic(), ""
 
         def check_condition() -> object:
@@ -166,7 +166,7 @@ class Cluster(Generic[M]):
         return time.monotonic() - started
 
     def until_ready(self, count: int | None = None, *, timeout: float = 30.0) -> float:
-        """Until so many nodes (all, by default) are Ready, every manager among them is a member, and one leads."""
+        """Wait until `count` nodes (default: all) are Ready, the managers among them are reachable, and there is a leader."""
         wanted = len(self.machines) if count is None else count
 
         def is_ready() -> bool:
@@ -176,7 +176,7 @@ class Cluster(Generic[M]):
         return self.until(is_ready, f"{wanted} nodes are ready", timeout=timeout)
 
     def until_running(self, service: str, count: int, *, without: Sequence[M] = (), timeout: float = 60.0) -> float:
-        """Until exactly `count` tasks of the service run and are wanted, none of them on the hosts `without`."""
+        """Wait until the service has exactly `count` desired tasks, all running and none on the hosts in `without`."""
         names = [machine.name for machine in without]
 
         def is_running() -> bool:
@@ -187,7 +187,7 @@ class Cluster(Generic[M]):
         return self.until(is_running, f"{count} tasks of {service} run", timeout=timeout)
 
     def picture(self) -> str:
-        """Nodes, services and tasks as a manager sees them, for a reader whose wait was in vain."""
+        """Return a manager's view of nodes, services and tasks, for diagnosing a timeout."""
         parts = []
         try:
             parts += [self.ask("node", "ls"), self.ask("service", "ls")]
@@ -206,5 +206,5 @@ def _join(machine: Machine, by: Machine, token: str) -> None:
     try:
         machine.docker("swarm", "join", "--token", token, "--advertise-addr", machine.ip, f"{by.ip}:{PORT}")
     except LabError as error:
-        if "continue in the background" not in str(error):  # a slow machine: `until_ready` waits for it
+        if "continue in the background" not in str(error):  # a slow machine; `until_ready` waits for it
             raise

@@ -1,9 +1,9 @@
-"""Delay between hosts, for kernels without netem: a process of the rack that holds frames back for a while.
+"""Adds latency between hosts on kernels without netem, using a process in the rack that holds frames back.
 
-    port of the sender ── nftables, netdev ingress: fwd ──▶ TAP "delay0" ──▶ this process ──▶ port of the receiver
+    sender's port ── nftables, netdev ingress: fwd ──▶ TAP "delay0" ──▶ this process ──▶ receiver's port
 
-Only frames of delayed links come here, so all others keep the kernel's speed. The order within a link is kept. The process reads what to
-hold back for how long from the lab's faults.json at its start and at each SIGHUP; the ports' names and MAC addresses from lab.json.
+Only frames of delayed links pass through it, so other links keep the kernel's speed. Order within a link is preserved. It reads
+the delays from the lab's faults.json at startup and on SIGHUP, and port names and MAC addresses from lab.json.
 """
 
 from __future__ import annotations
@@ -28,23 +28,23 @@ from examples.lab.links import TAP, Faults, Link
 
 _TUNSETIFF, _TAP_WITHOUT_HEADER = 0x400454CA, 0x1002
 _MAC = struct.Struct("6s6s")
-_HTB_MAJOR = 1 << 16  # HTB classes are 1:<the sender's number>
-_READ_BATCH_SIZE = 64  # frames read before due ones are sent
-_MAX_QUEUED_FRAMES = 20_000  # frames; what comes beyond is lost, as in a full queue
+_HTB_MAJOR = 1 << 16  # HTB classes are 1:<sender's number>
+_READ_BATCH_SIZE = 64  # frames to read before sending those that are due
+_MAX_QUEUED_FRAMES = 20_000  # further frames are dropped, as by a full queue
 
 
 class Frame(NamedTuple):
-    """A frame that is held back; the first two fields are its place in the queue."""
+    """A delayed frame. The first two fields determine its position in the queue."""
 
     due: float
     order: int
     port: str
-    priority: int  # of the receiver's HTB: the class of frames from this sender
+    priority: int  # selects this sender's class in the receiver's HTB
     data: bytes
 
 
 class DelayQueue:
-    """Frames on their way: in by `put`, out by `due` when their time has come. Pure: the clock is the caller's."""
+    """Holds frames from `put` until `pop_due` releases them. It does no I/O, and the caller supplies the time."""
 
     def __init__(self, hosts: list[HostAddress], faults: Faults) -> None:
         self._hosts = {bytes.fromhex(host.mac.replace(":", "")): host for host in hosts}
@@ -53,7 +53,7 @@ class DelayQueue:
         self.set_delays(faults)
 
     def set_delays(self, faults: Faults) -> None:
-        """Take other delays from now on; frames that are held keep theirs."""
+        """Apply new delays. Frames already queued keep theirs."""
         self._delays = {link: fault.delay / 1000 for link, fault in faults.entries if fault.delay}
 
     def put(self, data: bytes, now: float) -> None:
@@ -64,14 +64,14 @@ class DelayQueue:
             heapq.heappush(self._queue, Frame(due, self._sequence, target.name, _HTB_MAJOR | source.number, data))
 
     def pop_due(self, now: float) -> list[Frame]:
-        """All that have waited long enough, in order."""
+        """Remove and return all frames that are due, in order."""
         out = []
         while self._queue and self._queue[0].due <= now:
             out.append(heapq.heappop(self._queue))
         return out
 
     def next_due_time(self) -> float | None:
-        """When the next frame is due; None while none is held."""
+        """Return when the next frame is due, or None if the queue is empty."""
         return self._queue[0].due if self._queue else None
 
 
@@ -86,7 +86,7 @@ def _load_faults(folder: Folder) -> Faults:
 
 
 class _FrameSender:
-    """Sends frames out of the ports."""
+    """Sends frames out of the bridge ports."""
 
     def __init__(self) -> None:
         self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
@@ -97,14 +97,12 @@ class _FrameSender:
         if frame.priority != self._priority:
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_PRIORITY, frame.priority)
             self._priority = frame.priority
-        with contextlib.suppress(
-            OSError
-        ):  # the receiver is off, or its queue is full: the frame is lost, as on any wire
+        with contextlib.suppress(OSError):  # the receiver is off or its queue is full, so the frame is lost
             self._socket.sendto(frame.data, (frame.port, 0))
 
 
 def main(path: str) -> None:
-    """Run until killed. Says "ready PID" once frames can come."""
+    """Run until killed. Prints "ready PID" once it can receive frames."""
     folder = Folder(Path(path))
     line = DelayQueue(folder.load().hosts(), _load_faults(folder))
     tap, out = _open_tap(), _FrameSender()
@@ -112,9 +110,8 @@ def main(path: str) -> None:
     waker.setblocking(False)
     signal.signal(signal.SIGHUP, lambda *_: None)
     signal.set_wakeup_fd(waker.fileno())
-    print(
-        f"ready {os.readlink('/proc/self')}", flush=True
-    )  # the pid as the machine sees it: /proc is still the machine's
+    # the pid in the machine's namespace, since /proc is still the machine's
+    print(f"ready {os.readlink('/proc/self')}", flush=True)
     with selectors.DefaultSelector() as selector:
         selector.register(tap, selectors.EVENT_READ)
         selector.register(wake, selectors.EVENT_READ)

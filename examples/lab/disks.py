@@ -1,4 +1,4 @@
-"""Hosts' disks: in memory, or as file systems in files on a real disk. The rack mounts them, so they go with it."""
+"""Provides hosts' disks, in memory or as image files on a real disk. They are mounted in the rack and unmounted with it."""
 
 from __future__ import annotations
 
@@ -8,23 +8,23 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Protocol
 
-CommandRunner = Callable[..., str]  # a command where the disks are mounted
-_BALLAST = "ballast"  # the file that makes a disk smaller
-_BALLAST_OVERHEAD = 1 << 18  # bytes that ext4 may need to note where that file is
+CommandRunner = Callable[..., str]  # runs a command in the disks' mount namespace
+_BALLAST = "ballast"  # a file that takes up space to shrink a disk
+_BALLAST_OVERHEAD = 1 << 18  # bytes that ext4 may need for that file's metadata
 
 
 class DiskBackend(Protocol):
-    """`place`: where a disk is mounted. Sizes in bytes."""
+    """A disk backend. `place` is a disk's mount point, and sizes are in bytes."""
 
     def mount(self, place: Path, size: int) -> None: ...
     def resize(self, place: Path, size: int) -> None:
-        """Not below what lies there. Raises LabError."""
+        """Resize a disk, but not below its used space. Raises LabError."""
 
     def usage(self, place: Path) -> tuple[int, int]:
-        """(used, free), by a path to it from here."""
+        """Return (used, free) bytes. `place` must be reachable from this process."""
 
     def discard(self) -> None:
-        """Take away what is left when nothing is mounted any more. Idempotent."""
+        """Remove what remains after everything is unmounted. Idempotent."""
 
 
 class TmpfsDisks:
@@ -45,7 +45,7 @@ class TmpfsDisks:
 
 
 class ImageFileDisks:
-    """`folder`: on a real disk, and of this lab alone. The files are ext4, and take as much as is written."""
+    """Stores disks as sparse ext4 image files in `folder`, a directory on a real disk that belongs to this lab only."""
 
     def __init__(self, run: CommandRunner, folder: Path) -> None:
         self._run = run
@@ -77,6 +77,6 @@ class ImageFileDisks:
 
 
 def _disk_usage(place: Path) -> tuple[int, int]:
-    """What ext4 keeps for itself counts as used."""
+    """Return (used, free) bytes, counting ext4's reserved space as used."""
     found = os.statvfs(place)
     return (found.f_blocks - found.f_bavail) * found.f_frsize, found.f_bavail * found.f_frsize

@@ -1,8 +1,8 @@
-"""The cgroups of a lab's hosts: making them, who is in them, freezing them as a whole, taking them away.
+"""Creates, lists, freezes and removes the cgroups of a lab's hosts.
 
-A host's processes and containers all lie below one group, which is the root of the host's own cgroup namespace. The v1, v2 and
-hybrid layouts are served. Where the controllers are v2's, processes live in the leaf "init", since a group that passes
-controllers on may hold none itself.
+All processes and containers of a host are under one cgroup, which is the root of its cgroup namespace. The v1, v2 and hybrid
+layouts are supported. With v2 controllers, processes live in the leaf "init", because a cgroup that delegates controllers cannot
+hold processes itself.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from worker.runtime.cgroups import Cgroup, cgroup_hierarchies, read_cgroup_file
 
 
 def cgroup_mounts() -> list[tuple[str, str, str]]:
-    """(mount point, file system, options) of each hierarchy, as a host mounts them again for itself."""
+    """Return the (mount point, file system, options) of each hierarchy, for a host to remount."""
     where = cgroup_hierarchies()
     found = []
     for path in sorted(set(where.v1.values())):
@@ -27,7 +27,7 @@ def cgroup_mounts() -> list[tuple[str, str, str]]:
 
 
 class LabCgroup:
-    """One host's group, or (with only the lab's name) the one above all of them."""
+    """The cgroup of one host or, given only the lab's name, the parent of all of them."""
 
     def __init__(self, *parts: str) -> None:
         self.path = "/".join(parts)
@@ -35,7 +35,7 @@ class LabCgroup:
         self.cgroup = Cgroup(self.path)
 
     def create(self) -> None:
-        """Make it in every hierarchy, ready to hold processes. Idempotent."""
+        """Create the cgroup in every hierarchy, ready to hold processes. Idempotent."""
         for mount in self.hierarchies.mount_points():
             above = mount
             for part in self.path.split("/"):
@@ -47,28 +47,28 @@ class LabCgroup:
                     _inherit_cpuset(above)
 
     def wrap_command(self, *command: str, leaf: bool = True) -> list[str]:
-        """The command line that runs `command` inside the group: the child moves itself, so nobody else is moved."""
+        """Return a command line that runs `command` in the cgroup. The child moves itself, so no other process is moved."""
         files = " ".join(shlex.quote(str(file)) for file in self.procs_files(leaf=leaf))
         script = f'for group in {files}; do echo $$ >"$group" || exit 1; done; exec "$@"'
         return ["sh", "-c", script, "join", *command]
 
     def procs_files(self, *, leaf: bool = True) -> list[Path]:
-        """The files that take the pid of a process that joins."""
+        """Return the cgroup.procs files that a joining process writes its pid to."""
         below = "init" if leaf and self.hierarchies.version == 2 else ""
         return [mount / self.path / below / "cgroup.procs" for mount in sorted(self.hierarchies.mount_points())]
 
     def direct_processes(self, *, leaf: bool = True) -> list[Process]:
-        """The processes that joined it: those of a host outside of its containers."""
+        """Return the processes that joined directly, which excludes those in a host's containers."""
         folder = self.cgroup.controller_dir("pids") / ("init" if leaf and self.hierarchies.version == 2 else "")
         found = (Process.from_pid(int(pid)) for pid in read_cgroup_file(folder / "cgroup.procs").split())
         return [process for process in found if process]
 
     def pids(self) -> list[int]:
-        """Of all processes, those of containers too."""
+        """Return the pids of all processes, including those in containers."""
         return self.cgroup.pids()
 
     def freeze(self) -> None:
-        """Stop everything in it at once; returns when all stand still."""
+        """Freeze all processes and wait until they have stopped."""
         file, word = ("cgroup.freeze", "1") if self.hierarchies.version == 2 else ("freezer.state", "FROZEN")
         (self.cgroup.controller_dir("freezer") / file).write_text(word)
         wait_for_condition(self.is_frozen, f"everything in {self.path} is frozen")
@@ -82,14 +82,14 @@ class LabCgroup:
         self.cgroup.thaw()
 
     def thaw_all(self) -> None:
-        """Thaw paused containers too: on v1 nothing frozen can die."""
+        """Thaw all descendants, including paused containers, because frozen processes cannot be killed on cgroup v1."""
         top = self.cgroup.controller_dir("freezer")
         mount = top.parents[self.path.count("/")]
         for folder in _walk_bottom_up(top):
             Cgroup(str(folder.relative_to(mount))).thaw()
 
     def remove(self) -> None:
-        """Take it and all below it away once its processes are gone."""
+        """Remove the cgroup and its descendants once their processes have exited."""
         wait_for_condition(
             self.cgroup.remove, f"the processes of {self.path} are gone, so that its cgroup can be removed", timeout=10
         )
@@ -104,14 +104,14 @@ def _walk_bottom_up(top: Path) -> Iterator[Path]:
 
 
 def _delegate_controllers(group: Path) -> None:
-    """Give a v2 group's children all its controllers, one by one: some cannot be passed on everywhere."""
+    """Enable a v2 cgroup's controllers for its children, one at a time because some cannot be delegated on every system."""
     for name in read_cgroup_file(group / "cgroup.controllers").split():
         with contextlib.suppress(OSError):
             (group / "cgroup.subtree_control").write_text(f"+{name}")
 
 
 def _inherit_cpuset(group: Path) -> None:
-    """A new v1 cpuset is empty, and takes no processes before it has CPUs and memory nodes."""
+    """Copy the parent's CPUs and memory nodes. A new v1 cpuset is empty and accepts no processes without them."""
     for file in ("cpuset.cpus", "cpuset.mems"):
         if not read_cgroup_file(group / file).strip():
             (group / file).write_text(read_cgroup_file(group.parent / file))

@@ -1,4 +1,4 @@
-"""The image of examples/hello on the lab's hosts: built on one of them, pushed to the cluster's registry, pulled by the others."""
+"""Builds the image of examples/hello on one host, pushes it to the cluster's registry, and pulls it on the others."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _SOURCE_DIR = REPO / "examples/hello"
 
 
 def publish_hello_image(base: Path, builder: Host, *others: Host) -> None:
-    """`base`: where the base image's archive is, or is to be. Raises LabError."""
+    """Build and distribute the image. `base` is the base image's archive, which is created if missing. Raises LabError."""
     with _locked(base):
         if not base.exists():
             run(str(_SOURCE_DIR / "base-image"), str(base))
@@ -30,7 +30,7 @@ def publish_hello_image(base: Path, builder: Host, *others: Host) -> None:
 
 @contextmanager
 def _locked(base: Path) -> Iterator[None]:
-    """One at a time: hosts that are no cluster are each given the image on their own."""
+    """Lock the base archive. Standalone hosts each build the image, concurrently."""
     with open(base.with_suffix(".lock"), "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield

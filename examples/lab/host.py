@@ -1,4 +1,4 @@
-"""One host of the lab: running things in it, its life and death, its disk."""
+"""Controls one lab host: runs commands in it and manages its power, daemons and disk."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ if TYPE_CHECKING:
 
 REPO = Path(__file__).resolve().parents[2]
 SOCKET = "/run/shoal/shoal.sock"
-_EXIT_GRACE_PERIOD = 0.5  # seconds without a sign of shoald after which it has ended
+_EXIT_GRACE_PERIOD = 0.5  # seconds without a shoald process after which it counts as exited
 ProcessScope = Literal["all", "shoald", "manager"]
 State = Literal["off", "on", "running", "frozen"]
 
 
 class Host:
-    """One host. It is off (after a power cut), on (without a shoald), running (with one) or frozen."""
+    """Controls one host, which is off (after a power cut), on (without shoald), running (with shoald) or frozen."""
 
     def __init__(self, lab: Lab, address: HostAddress) -> None:
         self.lab = lab
@@ -44,7 +44,7 @@ class Host:
 
     @property
     def init(self) -> Process | None:
-        """The first process of its PID namespace; None while it is off."""
+        """The first process of the host's PID namespace, or None if it is off."""
         return Process.load(self.folder / "init.json")
 
     @property
@@ -53,22 +53,22 @@ class Host:
 
     @property
     def manager(self) -> Process | None:
-        """shoald's child, the control plane."""
+        """The manager process, a child of shoald."""
         return self._find_process("manager")
 
     def _find_process(self, word: str) -> Process | None:
-        """The oldest one: a child has its parent's command line until it becomes a program of its own."""
+        """Return the oldest matching process, since a forked child has its parent's command line until it execs."""
         found = (process for process in self.group.direct_processes() if _runs_subcommand(process, word))
         return min(found, key=lambda process: process.started, default=None)
 
     @property
     def root(self) -> Path:
-        """Its file system as seen from here. Raises LabError while it is off."""
+        """The path of the host's root file system. Raises LabError if it is off."""
         return Path(f"/proc/{self._require_init().pid}/root")
 
     @property
     def url(self) -> str:
-        """Of its Docker API, for clients on this machine."""
+        """The URL of the host's Docker API, for clients on this machine."""
         return f"unix://{self.root}{SOCKET}"
 
     def state(self) -> State:
@@ -84,35 +84,35 @@ class Host:
             raise LabError(f"{self.name} is off: `lab start {self.name}` boots it")
         return process
 
-    # Running things in it
+    # Running commands
 
     def command(self, *command: str) -> list[str]:
-        """The command line that runs `command` as a process of this host, in its root folder."""
+        """Return a command line that runs `command` as a process of this host, in its root directory."""
         target = f"--target={self._require_init().pid}"
         enter = ["nsenter", target, "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--wd=/", "--"]
         return self.group.wrap_command(*enter, *command)
 
     def run(self, *command: str, stdin: str | None = None, timeout: float = 120) -> str:
-        """Run a command in the host; its output. Raises LabError where it fails."""
+        """Run a command in the host and return its output. Raises LabError on failure."""
         return run(*self.command(*command), stdin=stdin, timeout=timeout)
 
     def docker(self, *arguments: str, stdin: str | None = None, timeout: float = 120) -> str:
-        """The docker command line against this host's daemon; its output. Raises LabError where it fails."""
+        """Run the docker CLI against this host's daemon and return its output. Raises LabError on failure."""
         return run("docker", "-H", self.url, *arguments, stdin=stdin, timeout=timeout)
 
     def shoal(self, *arguments: str, stdin: str | None = None, timeout: float = 120) -> str:
-        """The same by our own command line."""
+        """Run the shoal CLI against this host's daemon and return its output. Raises LabError on failure."""
         return run(sys.executable, "-m", "shoal", "-H", self.url, *arguments, stdin=stdin, timeout=timeout)
 
-    # Its life
+    # Lifecycle
 
     def boot(self) -> None:
-        """Switch it on where it is off."""
+        """Power the host on if it is off."""
         if self.init is not None:
             return
         disk = self.lab.folder.disk(self.name)
         self.folder.mkdir(parents=True, exist_ok=True)
-        self.group.remove()  # no cgroup outlives a boot
+        self.group.remove()  # cgroups do not survive a reboot
         self.group.create()
         hosts = self.folder / "hosts"
         hosts.write_text("".join(f"{host.ip} {host.name}\n{host.ip6} {host.name}\n" for host in self.lab.addresses))
@@ -128,27 +128,27 @@ class Host:
         self.lab.wires.reapply()
 
     def spawn(self) -> None:
-        """Boot it where it is off, and start its shoald where none runs, without waiting for that."""
+        """Boot the host and start shoald as needed, without waiting for it."""
         self.boot()
         if self.shoald is None:
             self.launch([sys.executable, "-m", "shoal", "daemon", *self.lab.blueprint.flags])
 
     def launch(self, shoald: list[str]) -> None:
-        """Start this command line as the host's shoald, which writes into its log."""
+        """Start this command line as the host's shoald, with its output appended to the host's log."""
         settings = [f"PYTHONPATH={REPO}", *([clock.install(self.root)] if self.lab.blueprint.clocks else [])]
         with open(self.log, "ab") as log:
             command = self.command("setsid", "--fork", "env", *settings, *shoald)
             subprocess.run(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, check=True)
 
     def wait(self, timeout: float = 60) -> None:
-        """Until its API answers. Raises LabError with the end of its log where shoald has ended or does not answer."""
+        """Wait until the API responds. Raises LabError with the log's tail if shoald exits or does not respond."""
         answers, missed_since = False, 0.0
 
         def is_up_or_exited() -> bool:
-            """A ping may take longer than `_GONE`: only looks at the process count for that."""
+            """Time only the process checks, because a ping can take longer than `_EXIT_GRACE_PERIOD`."""
             nonlocal answers, missed_since
             answers = self.answers()
-            if answers or self.shoald is not None:  # it may be missed in the moment in which it becomes another program
+            if answers or self.shoald is not None:  # the process may be missed briefly during an exec
                 missed_since = 0.0
                 return answers
             missed_since = missed_since or time.monotonic()
@@ -162,12 +162,12 @@ class Host:
             raise LabError(f"shoald has ended on {self.name}; the end of its log:\n{self.tail()}")
 
     def start(self) -> None:
-        """Boot it where it is off, start its shoald where none runs, and wait until that answers."""
+        """Boot the host and start shoald as needed, and wait until it responds."""
         self.spawn()
         self.wait()
 
     def stop(self, timeout: float = 60) -> None:
-        """End its shoald cleanly, by SIGTERM. Its containers run on."""
+        """Stop shoald gracefully with SIGTERM. Containers keep running."""
         process = self.shoald
         if self.state() == "frozen":
             raise LabError(f"{self.name} is frozen: `lab thaw {self.name}` first")
@@ -180,10 +180,10 @@ class Host:
             )
 
     def kill(self) -> None:
-        """Cut its power: everything in it ends at once, only its disk stays. Idempotent."""
+        """Simulate a power cut: all processes die immediately and only the disk remains. Idempotent."""
         process = self.init
         if process is not None:
-            self.lab.rack.disconnect_host(self.address)  # first of all: the kernel would say goodbye to every peer
+            self.lab.rack.disconnect_host(self.address)  # first, or the kernel would close each connection cleanly
             process.send_signal(signal.SIGKILL)
             self.group.thaw_all()
             wait_for_condition(
@@ -191,13 +191,13 @@ class Host:
             )
 
     def kill_daemon(self, part: ProcessScope = "shoald") -> None:
-        """SIGKILL for shoald, or for its manager child alone."""
+        """Send SIGKILL to shoald, or only to its manager child."""
         process = self._require_process(part)
         process.send_signal(signal.SIGKILL)
         wait_for_condition(lambda: not process.is_alive(), f"{part} of {self.name} has ended", timeout=10)
 
     def freeze(self, part: ProcessScope = "all") -> None:
-        """Let the whole host stand still, containers too, or stop only one of its daemons by SIGSTOP."""
+        """Freeze the whole host, including containers, or stop one daemon with SIGSTOP."""
         if part == "all":
             self._require_init()
             self.group.freeze()
@@ -207,7 +207,7 @@ class Host:
             wait_for_condition(process.is_stopped, f"{part} of {self.name} stands still", timeout=10)
 
     def thaw(self) -> None:
-        """Let go on what was frozen, all of it or a part."""
+        """Resume whatever was frozen or stopped."""
         self._require_init()
         self.group.thaw()
         for process in (self.shoald, self.manager):
@@ -220,27 +220,27 @@ class Host:
             raise LabError(f"no {part} runs on {self.name}: it is {self.state()}")
         return process
 
-    # Its clock, disk and log
+    # Clock, disk and log
 
     def set_clock(self, seconds: int) -> None:
-        """Let its daemons' time of day be so many seconds off, in a lab with clocks; a boot sets it right."""
+        """Offset the daemons' wall clock by `seconds`, in a lab with `clocks`. A reboot resets it."""
         clock.set_offset(self.root, seconds)
 
     def used(self) -> tuple[int, int]:
-        """(used, free) bytes of its disk."""
+        """Return the (used, free) bytes of the host's disk."""
         return self.lab.rack.disk_usage(self.name)
 
     def discard(self) -> None:
-        """Take away what of it lies outside of the lab's folder, when the lab has ended."""
+        """Remove the host's files outside the lab's directory, after the lab has stopped."""
 
     def fill(self, leave: int = 0) -> None:
-        """Make its disk full but for `leave` bytes, until `unfill`."""
+        """Fill the disk, leaving `leave` bytes free, until `unfill` is called."""
 
         def try_shrink() -> bool:
             used, _ = self.lab.rack.disk_usage(self.name)
             try:
                 self.lab.rack.resize_disk(self.name, max(used + leave, 4096))
-            except LabError:  # somebody wrote in between
+            except LabError:  # a process wrote in the meantime
                 return False
             return True
 
@@ -250,7 +250,7 @@ class Host:
         self.lab.rack.resize_disk(self.name, self.lab.blueprint.disk)
 
     def answers(self) -> bool:
-        """Whether its Docker API answers a ping within a second."""
+        """Return whether the Docker API responds to a ping within a second."""
         init = self.init
         if init is None:
             return False

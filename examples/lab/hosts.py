@@ -1,4 +1,4 @@
-"""The lab: putting it up and taking it down, its hosts, and what goes wrong between them. Start here: `Lab`."""
+"""Defines `Lab`, the entry point for creating and removing a lab, selecting hosts and injecting network faults."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ __all__ = ["REPO", "Host", "Lab", "ProcessScope"]
 
 
 class Lab:
-    """A lab that is up. `Lab.up` makes one, `Lab.open` finds one, `down` takes it away."""
+    """A running lab. `Lab.up` creates one, `Lab.open` opens an existing one, and `down` removes it."""
 
-    host_kind = Host  # of hosts that are no virtual machines
+    host_kind = Host  # the class of hosts that are not virtual machines
 
     def __init__(self, folder: Folder, blueprint: Blueprint) -> None:
         self.folder = folder
@@ -38,12 +38,12 @@ class Lab:
 
     @classmethod
     def open(cls, folder: Folder) -> Self:
-        """Raises LabError where there is none."""
+        """Open an existing lab. Raises LabError if there is none."""
         return cls(folder, folder.load())
 
     @classmethod
     def up(cls, folder: Folder, blueprint: Blueprint, *, start: bool = True) -> Self:
-        """Make the lab, boot its hosts and (with `start`) their shoalds. Raises LabError, with nothing left behind."""
+        """Create the lab and boot its hosts; with `start`, also start shoald. Raises LabError after cleaning up."""
         if os.geteuid() != 0:
             raise LabError("the lab needs root: it makes namespaces, mounts and network interfaces")
         if folder.blueprint.exists():
@@ -65,7 +65,7 @@ class Lab:
         return lab
 
     def down(self) -> None:
-        """End everything in it and leave the machine as it was. Idempotent; also after whatever died or was killed."""
+        """Stop all processes and remove everything that the lab created. Idempotent, and safe after crashes."""
         self.rack.kill()
         for host in self.hosts:
             host.group.thaw_all()
@@ -79,7 +79,7 @@ class Lab:
         self.rack.disks.discard()
         shutil.rmtree(self.folder.path, ignore_errors=True)
         with suppress(OSError):
-            DEFAULT_FOLDER.rmdir()  # with the last lab
+            DEFAULT_FOLDER.rmdir()  # succeeds only for the last lab
 
     @property
     def managers(self) -> list[Host]:
@@ -90,54 +90,54 @@ class Lab:
         return [host for host in self.hosts if not host.is_manager]
 
     def host(self, name: str) -> Host:
-        """Raises LabError where there is none of this name."""
+        """Return the host with this name. Raises LabError if there is none."""
         return next(host for host in self.hosts if host.name == expand_group(self.addresses, name)[0])
 
     def some(self, group: str) -> list[Host]:
-        """The hosts of a group: "manager1", "manager1,worker2", "workers", "all". Raises LabError for unknown ones."""
+        """Return the hosts of a group: "manager1", "manager1,worker2", "workers" or "all". Raises LabError for unknown names."""
         names = expand_group(self.addresses, group)
         return [host for host in self.hosts if host.name in names]
 
     def each(self, work: Callable[[Host], object], hosts: Iterable[Host] | None = None) -> None:
-        """Do something to several hosts at once; raises the first error when all are done."""
+        """Run `work` on several hosts concurrently. Raises the first error after all have finished."""
         with ThreadPoolExecutor(max_workers=16) as pool:
             for future in [pool.submit(work, host) for host in hosts or self.hosts]:
                 future.result()
 
     def load(self, archive: Path) -> None:
-        """Load an image archive on every host that runs."""
+        """Load an image archive on every running host."""
         running = [host for host in self.hosts if host.state() == "running"]
         self.each(lambda host: host.docker("load", "--quiet", "-i", str(archive)), running)
 
     def outside(self, *command: str) -> str:
-        """Run a command on the bridge, outside of all hosts; its output."""
+        """Run a command on the bridge, outside all hosts, and return its output."""
         return self.rack.run(*command)
 
-    # What goes wrong between hosts
+    # Network faults
 
     def cut(self, group: str, other: str = OTHERS, *, one_way: bool = False) -> None:
         self._update_faults(lambda faults, links: faults.set(links, cut=True), group, other, one_way)
 
     def drop(self, group: str, other: str, percent: float, *, one_way: bool = False) -> None:
-        """Lose this part of the packets, at random."""
+        """Drop this percentage of packets at random."""
         if not 0 <= percent <= 100:
             raise LabError(f"a loss is 0 to 100 percent, not {percent:g}")
         self._update_faults(lambda faults, links: faults.set(links, drop=percent), group, other, one_way)
 
     def slow(self, group: str, other: str, rate: int, *, one_way: bool = False) -> None:
-        """Let no more than this many bits per second through, each way; 0: as fast as it goes."""
+        """Limit each direction to `rate` bits per second. 0 removes the limit."""
         self._update_faults(lambda faults, links: faults.set(links, rate=rate), group, other, one_way)
 
     def delay(self, group: str, other: str, milliseconds: float, *, one_way: bool = False) -> None:
-        """Let packets take so much longer, each way."""
+        """Add latency in each direction."""
         self._update_faults(lambda faults, links: faults.set(links, delay=milliseconds), group, other, one_way)
 
     def heal(self, group: str = "all", other: str = "all", *, one_way: bool = False) -> None:
-        """Put links in order again, all of them or those between two groups."""
+        """Clear the faults on all links, or on those between two groups."""
         self._update_faults(lambda faults, links: faults.heal(links), group, other, one_way)
 
     def faults(self) -> Faults:
-        """What is wrong between hosts now."""
+        """Return the current network faults."""
         return self.wires.faults()
 
     def _update_faults(

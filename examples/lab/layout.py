@@ -1,4 +1,4 @@
-"""Names, addresses and folders of a lab, and the file that says what it is made of."""
+"""Defines a lab's names, addresses and directories, and its configuration file."""
 
 from __future__ import annotations
 
@@ -12,39 +12,39 @@ from common.durable import write_file
 
 DEFAULT_FOLDER = Path("/run/shoal-lab")
 BRIDGE = "lab0"
-OUTSIDE = "10.77.0.1"  # the bridge's own address: where clients outside of all hosts live
+OUTSIDE = "10.77.0.1"  # the bridge's address, used by clients outside all hosts
 OUTSIDE6 = "fd77::1"
-OUTSIDE_MAC = "02:6c:61:62:00:01"  # a bridge without one takes that of a port, and another one when hosts come and go
-_MAX_HOSTS_PER_ROLE = 80  # hosts of one role
+OUTSIDE_MAC = "02:6c:61:62:00:01"  # otherwise the bridge uses a port's address, which changes with the hosts
+_MAX_HOSTS_PER_ROLE = 80
 
 
 class LabError(Exception):
-    """What a user of the lab reads: what is wrong, with what, what to do."""
+    """An error for the lab's user, which states what failed and what to do."""
 
 
 class VmConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """What hosts that are virtual machines are made of. Paths are absolute."""
+    """The configuration of hosts that are virtual machines. Paths are absolute."""
 
-    image: str  # folder of a finished image
-    disks: str  # folder of the machines' own disks
+    image: str  # directory of a built image
+    disks: str  # directory for the machines' disks
     accelerator: str  # QEMU's -accel
-    memory: int = 320  # MiB of each
+    memory: int = 320  # MiB per machine
     cpus: int = 1
 
 
 class Blueprint(msgspec.Struct, frozen=True, kw_only=True):
-    """What a lab is made of; kept in its folder as lab.json."""
+    """A lab's configuration, stored in its directory as lab.json."""
 
     managers: int = 3
     workers: int = 2
-    disk: int = 1 << 30  # bytes of each host's disk
-    disks: str = ""  # a folder on the real disk for them; "": they are in memory
-    flags: list[str] = []  # of every host's shoald
-    clocks: bool = False  # whether hosts have clocks of their own, which may jump
-    vms: VmConfig | None = None  # None: the hosts are made of namespaces
+    disk: int = 1 << 30  # bytes per host
+    disks: str = ""  # a directory on a real disk, or "" to keep disks in memory
+    flags: list[str] = []  # passed to every shoald
+    clocks: bool = False  # whether each host has an adjustable clock
+    vms: VmConfig | None = None  # None for namespace hosts
 
     def hosts(self) -> list[HostAddress]:
-        """All hosts, managers first. Raises LabError where there are too many."""
+        """Return all hosts, managers first. Raises LabError if there are too many."""
         for role, count in (("managers", self.managers), ("workers", self.workers)):
             if not 0 <= count <= _MAX_HOSTS_PER_ROLE:
                 raise LabError(f"a lab has 0 to {_MAX_HOSTS_PER_ROLE} {role}, not {count}")
@@ -53,11 +53,11 @@ class Blueprint(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class HostAddress(msgspec.Struct, frozen=True):
-    """One host's name and place on the bridge. `number` counts all hosts from 1."""
+    """A host's name and addresses on the bridge. `number` counts all hosts from 1."""
 
     name: str
     number: int
-    last: int  # byte of the address
+    last: int  # last byte of the address
 
     @property
     def ip(self) -> str:
@@ -69,7 +69,7 @@ class HostAddress(msgspec.Struct, frozen=True):
 
     @property
     def mac(self) -> str:
-        """The same after each power cut, as a machine's is."""
+        """The MAC address, which is stable across power cuts like a real machine's."""
         return f"02:6c:61:62:00:{self.last:02x}"
 
     @property
@@ -78,21 +78,21 @@ class HostAddress(msgspec.Struct, frozen=True):
 
 
 class Folder:
-    """The files of one lab: everything about it that lies on the machine, but for its cgroups."""
+    """The paths of one lab's files. They hold all its state on the machine, except for its cgroups."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
 
     @classmethod
     def named(cls, name: str, parent: Path = DEFAULT_FOLDER) -> Folder:
-        """Raises LabError for a name that cannot be a folder's."""
+        """Return the directory of the lab with this name. Raises LabError for an invalid name."""
         if not re.fullmatch(r"[a-z0-9][a-z0-9-]{0,30}", name):
             raise LabError(f"a lab's name is made of lower-case letters, digits and dashes, not {name!r}")
         return cls(parent.absolute() / name)
 
     @property
     def group(self) -> str:
-        """The cgroup above the hosts' ones, below every hierarchy's mount."""
+        """The name of the hosts' parent cgroup in every hierarchy."""
         return f"shoal-lab-{self.path.name}-{hashlib.sha256(str(self.path).encode()).hexdigest()[:6]}"
 
     @property
@@ -101,12 +101,12 @@ class Folder:
 
     @property
     def rack(self) -> Path:
-        """Which process is the rack's init."""
+        """The file that identifies the rack's init process."""
         return self.path / "rack.json"
 
     @property
     def delayer(self) -> Path:
-        """Which process holds back frames, since the first delay."""
+        """The file that identifies the delay process, which starts with the first delay."""
         return self.path / "delay.json"
 
     @property
@@ -122,7 +122,7 @@ class Folder:
         return self.path / "hello-base.tar"
 
     def disk(self, host: str) -> Path:
-        """Where the rack (and only the rack) sees a host's disk."""
+        """Return the mount point of a host's disk, which is visible only in the rack."""
         return self.path / "disks" / host
 
     def host(self, name: str) -> Path:
@@ -132,7 +132,7 @@ class Folder:
         write_file(self.blueprint, msgspec.json.encode(blueprint), durable=False)
 
     def load(self) -> Blueprint:
-        """Raises LabError where there is no lab."""
+        """Read the lab's blueprint. Raises LabError if there is no lab."""
         try:
             return msgspec.json.decode(self.blueprint.read_bytes(), type=Blueprint)
         except FileNotFoundError:

@@ -1,8 +1,8 @@
-"""What goes wrong on the way from one host to another: cut, lossy, slow and long links, each way by itself.
+"""Models network faults between hosts, per direction: partitions, packet loss, rate limits and latency.
 
-Pure: `Faults` knows what is wrong where, and says it as an nftables ruleset and as tc commands; wires.py puts them into force. Losses and
-cuts are rules in the bridge's forward hook. A rate is a class of an HTB on the receiver's port, chosen by the packet's priority, which
-nftables sets. Frames of links with a delay are led aside, to delay.py, before they come to the bridge.
+`Faults` does no I/O. It renders the faults as an nftables ruleset and tc commands, which examples/lab/wires.py applies. Loss and
+partitions are rules in the bridge's forward hook. A rate limit is an HTB class on the receiver's port, selected by the packet
+priority that nftables sets. Frames of delayed links are diverted to examples/lab/delay.py before they reach the bridge.
 """
 
 from __future__ import annotations
@@ -14,18 +14,18 @@ import msgspec
 from examples.lab.layout import HostAddress, LabError
 
 OTHERS = "others"
-_MIN_QUEUE_SIZE = 128 << 10  # bytes that may wait for a slow link at least, else what it carries in a tenth of a second
-TAP = "delay0"  # where delay.py takes the frames that it holds back
+_MIN_QUEUE_SIZE = 128 << 10  # bytes; a rate-limited link otherwise queues 0.1 s of traffic
+TAP = "delay0"  # the device from which the delay process reads frames
 _ROLES = ("managers", "workers")
 
 
 class Fault(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What is wrong from one host to one other."""
+    """The faults on the link from one host to another."""
 
     cut: bool = False
-    drop: float = 0.0  # percent of the packets that are lost
-    rate: int = 0  # bits per second, 0: as fast as it goes
-    delay: float = 0.0  # milliseconds that every packet takes longer
+    drop: float = 0.0  # packet loss in percent
+    rate: int = 0  # bits per second, or 0 for unlimited
+    delay: float = 0.0  # added latency in milliseconds
 
 
 class Link(msgspec.Struct, frozen=True, order=True):
@@ -34,7 +34,7 @@ class Link(msgspec.Struct, frozen=True, order=True):
 
 
 class Faults(msgspec.Struct):
-    """All that is wrong between hosts. A link without an entry is in order."""
+    """Holds all faults between hosts. A link without an entry is healthy."""
 
     entries: list[tuple[Link, Fault]] = []
 
@@ -42,7 +42,7 @@ class Faults(msgspec.Struct):
         return dict(self.entries).get(link, Fault())
 
     def set(self, links: Iterable[Link], **changes: bool | float | int) -> None:
-        """Change one aspect of the links' faults; what else is wrong with them stays."""
+        """Change some fields of the links' faults, keeping the others."""
         table = dict(self.entries)
         for link in links:
             table[link] = msgspec.structs.replace(table.get(link, Fault()), **changes)
@@ -56,7 +56,7 @@ class Faults(msgspec.Struct):
         return any(fault.delay for _, fault in self.entries)
 
     def nft_ruleset(self, hosts: Sequence[HostAddress], ports: Iterable[str] = ()) -> str:
-        """nftables commands that replace what was in force by these faults. `ports` are those of the hosts that are on."""
+        """Return nftables commands that replace the current rules. `ports` are those of the hosts that are on."""
         chains = [_chain("links", "type filter hook forward priority 0", self._forward_rules(hosts))]
         macs = {host.name: host.mac for host in hosts}
         aside = [
@@ -82,7 +82,10 @@ class Faults(msgspec.Struct):
         return rules
 
     def _delay_rules(self, port: str, macs: dict[str, str]) -> list[str]:
-        """What is delayed does not pass the bridge, so it is lost here; what is cut goes on to the bridge and its end."""
+        """Return a port's ingress rules for delayed links.
+
+        Delayed frames bypass the bridge, so loss is applied here. Frames of cut links continue to the bridge, which drops them.
+        """
         rules = []
         for link, fault in self.entries:
             if link.source == port and fault.delay and not fault.cut:
@@ -92,7 +95,7 @@ class Faults(msgspec.Struct):
         return rules
 
     def tc_commands(self, hosts: Sequence[HostAddress]) -> str:
-        """tc commands for `tc -force -batch` that give the hosts' ports their rates. Ports without any fail to lose theirs."""
+        """Return rate limit commands for `tc -force -batch`. Deleting the qdisc fails harmlessly on ports without one."""
         lines = []
         for host in hosts:
             lines.append(f"qdisc del dev {host.name} root")
@@ -120,7 +123,7 @@ def _chain(name: str, hook: str, rules: Sequence[str]) -> str:
 
 
 def _table(family: str, chains: Sequence[str]) -> str:
-    """Replaces the table, whether it was there or not."""
+    """Return commands that replace the table, whether or not it exists."""
     name = f"table {family} lab"
     return f"{name}\ndelete {name}\n{name} {{\n{''.join(chains)}}}\n"
 
@@ -132,10 +135,10 @@ def _interface_pairs(links: Iterable[Link]) -> str:
 def links_between(
     hosts: Sequence[HostAddress], group: str, other: str = OTHERS, *, one_way: bool = False
 ) -> list[Link]:
-    """The links from all of one group to all of the other, and back unless `one_way`.
+    """Return the links from one group to another, and back unless `one_way`.
 
-    A group is written as hosts and roles with commas: "manager1", "manager1,worker2", "workers", "all"; the other one may be "others".
-    Raises LabError for unknown hosts and where no link is left.
+    A group is a comma-separated list of hosts and roles: "manager1", "manager1,worker2", "workers" or "all". `other` can also be
+    "others". Raises LabError for unknown hosts or if there are no links.
     """
     here = expand_group(hosts, group)
     there = [host.name for host in hosts if host.name not in here] if other == OTHERS else expand_group(hosts, other)
@@ -148,7 +151,7 @@ def links_between(
 
 
 def expand_group(hosts: Sequence[HostAddress], group: str) -> list[str]:
-    """The hosts that a group's text names. Raises LabError for one that does not exist."""
+    """Return the host names in a group. Raises LabError for an unknown one."""
     names = [host.name for host in hosts]
     found: list[str] = []
     for word in group.split(","):
@@ -164,7 +167,7 @@ def expand_group(hosts: Sequence[HostAddress], group: str) -> list[str]:
 
 
 def parse_rate(text: str) -> int:
-    """Bits per second from "500kbit", "10mbit", "1gbit" or "64000". Raises LabError."""
+    """Parse "500kbit", "10mbit", "1gbit" or "64000" into bits per second. Raises LabError."""
     units = {"kbit": 10**3, "mbit": 10**6, "gbit": 10**9, "bit": 1}
     unit = next((unit for unit in units if text.endswith(unit)), "")
     try:
@@ -177,7 +180,7 @@ def parse_rate(text: str) -> int:
 
 
 def parse_delay(text: str) -> float:
-    """Milliseconds from "30ms", "1.5s" or "20". Raises LabError."""
+    """Parse "30ms", "1.5s" or "20" into milliseconds. Raises LabError."""
     number, factor = (text[:-2], 1.0) if text.endswith("ms") else (text.removesuffix("s"), 1000.0)
     try:
         delay = float(number) * (factor if text.endswith("s") else 1.0)

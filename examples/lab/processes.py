@@ -1,4 +1,4 @@
-"""Processes of the lab by pid and start time, so that a pid that is used again is never mistaken for the old one."""
+"""Tracks the lab's processes by pid and start time, so that a reused pid is never mistaken for the old process."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ import msgspec
 from common.durable import write_file
 from examples.lab.layout import LabError
 
-_MAX_POLL_INTERVAL = 0.25  # seconds between two looks at what is waited for, at most
+_MAX_POLL_INTERVAL = 0.25  # seconds
 
 
 class Process(msgspec.Struct, frozen=True):
-    """A process seen from the machine's own PID namespace."""
+    """A process, identified in the machine's own PID namespace."""
 
     pid: int
-    started: int  # clock ticks after the machine's start
+    started: int  # clock ticks since boot
 
     @classmethod
     def from_pid(cls, pid: int) -> Process | None:
-        """The process that has this pid now; None for none and for one that has ended."""
+        """Return the process that currently has this pid, or None if there is none or it has exited."""
         try:
             fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
         except OSError:
@@ -35,7 +35,7 @@ class Process(msgspec.Struct, frozen=True):
 
     @classmethod
     def load(cls, path: Path) -> Process | None:
-        """The one that was saved there; None where it is not, or does not run any more."""
+        """Return the process saved at `path`, or None if the file is missing or the process has exited."""
         try:
             saved = msgspec.json.decode(path.read_bytes(), type=Process)
         except FileNotFoundError:
@@ -49,7 +49,7 @@ class Process(msgspec.Struct, frozen=True):
         return Process.from_pid(self.pid) == self
 
     def is_stopped(self) -> bool:
-        """Whether it stands still because of SIGSTOP."""
+        """Return whether the process is stopped by SIGSTOP."""
         try:
             return "\nState:\tT" in Path(f"/proc/{self.pid}/status").read_text()
         except OSError:
@@ -61,19 +61,19 @@ class Process(msgspec.Struct, frozen=True):
                 os.kill(self.pid, number)
 
     def cmdline(self) -> list[str]:
-        """Its command line; [] once it has ended."""
+        """Return the command line, or [] if the process has exited."""
         try:
             return Path(f"/proc/{self.pid}/cmdline").read_bytes().decode(errors="replace").split("\0")[:-1]
         except OSError:
             return []
 
     def namespace_inode(self, kind: str) -> int:
-        """The inode number of one of its namespaces: net, pid, mnt, uts, ipc or cgroup."""
+        """Return the inode number of a namespace: net, pid, mnt, uts, ipc or cgroup."""
         return os.stat(f"/proc/{self.pid}/ns/{kind}").st_ino
 
 
 def run(*command: str, stdin: str | None = None, timeout: float = 120) -> str:
-    """Run a command; its standard output. Raises LabError with what it said where it fails."""
+    """Run a command and return its stdout. Raises LabError with its output on failure."""
     try:
         done = subprocess.run(command, capture_output=True, text=True, input=stdin, timeout=timeout, check=False)
     except subprocess.TimeoutExpired:
@@ -87,8 +87,7 @@ def run(*command: str, stdin: str | None = None, timeout: float = 120) -> str:
 def wait_for_condition(
     condition: Callable[[], object], what: str, *, timeout: float = 30.0, every: float = 0.02
 ) -> None:
-    """Wait until `condition` returns something true. Raises LabError naming `what` after `timeout` seconds; later where the
-    machine has more work than processors."""
+    """Wait until `condition` is true. Raises LabError naming `what` after `timeout` seconds, extended if the CPUs are overloaded."""
     began = asked = time.monotonic()
     while not condition():
         if (passed := time.monotonic() - began) > timeout * load_factor():
@@ -98,11 +97,13 @@ def wait_for_condition(
 
 
 def sleep_between_polls(asked: float, every: float) -> None:
-    """Pause before the next look, the longer the more the last one took, which began at `asked`: a look by a command line costs as
-    much as what it looks at, and what is waited for needs the processors too."""
+    """Sleep before the next poll, longer if the last one, started at `asked`, was slow.
+
+    Polling through a CLI is expensive and competes for CPU with the work being waited for.
+    """
     time.sleep(max(every, min(4 * (time.monotonic() - asked), _MAX_POLL_INTERVAL)))
 
 
 def load_factor() -> float:
-    """How many times longer than alone things may take now: processes that want to run for each processor, at least 1."""
+    """Return the load average per CPU, at least 1, as a multiplier for timeouts."""
     return max(1.0, os.getloadavg()[0] / (os.cpu_count() or 1))

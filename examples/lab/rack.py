@@ -1,4 +1,4 @@
-"""The rack: the namespaces that hold a lab's hosts, with the bridge between them and their disks."""
+"""Manages the rack: the namespaces that contain a lab's hosts, the bridge between them, and their disks."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _INIT_SCRIPT = 'trap "echo failed" EXIT; mount --make-rprivate / && read -r pid 
 
 
 def spawn_detached(command: list[str], output: Path) -> Process:
-    """Start what forks off by setsid and says "ready PID" when it is. Raises LabError with its output where it fails."""
+    """Start a command that detaches with setsid, and wait for it to print "ready PID". Raises LabError with its output."""
     with open(output, "wb") as file:
         starter = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
     code = starter.wait(30)
@@ -38,19 +38,17 @@ def spawn_detached(command: list[str], output: Path) -> Process:
 
 class Rack:
     def __init__(self, folder: Folder, disks: str = "") -> None:
-        """`disks`: see Blueprint."""
+        """Open the rack of a lab. `disks` has the same meaning as `Blueprint.disks`."""
         self.folder = folder
         self.disks: DiskBackend = ImageFileDisks(self.run, Path(disks, folder.group)) if disks else TmpfsDisks(self.run)
-        self.group = LabCgroup(
-            folder.group, "rack"
-        )  # finds its processes even where nobody could note down which they are
+        self.group = LabCgroup(folder.group, "rack")  # finds the processes even if their pids were never saved
 
     @property
     def process(self) -> Process | None:
         return Process.load(self.folder.rack)
 
     def start(self, disk: int, hosts: list[HostAddress]) -> None:
-        """Make namespaces, bridge and disks. The lab's folder exists already."""
+        """Create the namespaces, bridge and disks. The lab's directory must exist."""
         self.group.create()
         unshare = ["unshare", "--mount", "--net", "--pid", "--fork", "--", "sh", "-c", _INIT_SCRIPT]
         process = spawn_detached(
@@ -64,15 +62,15 @@ class Rack:
             self.disks.mount(path, disk)
 
     def command(self, *command: str) -> list[str]:
-        """The command line that runs `command` outside of all hosts, on the bridge; it ends with the lab. Raises LabError."""
+        """Return a command line that runs `command` on the bridge, outside all hosts, until the lab stops. Raises LabError."""
         return ["nsenter", f"--target={self.require_init().pid}", "--mount", "--net", "--pid", "--", *command]
 
     def spawn(self, *command: str, output: Path) -> Process:
-        """Start a process outside of all hosts that says "ready PID". It ends with the lab. Raises LabError."""
+        """Start a process in the rack and wait for it to print "ready PID". It stops with the lab. Raises LabError."""
         return spawn_detached(self.command("setsid", "--fork", *command), output)
 
     def require_init(self) -> Process:
-        """Its init. Raises LabError where that has died."""
+        """Return the rack's init process. Raises LabError if it has died."""
         process = self.process
         if process is None:
             raise LabError(f"the lab in {self.folder.path} has died: `lab down` clears it away")
@@ -82,42 +80,43 @@ class Rack:
         return run(*self.command(*command), stdin=stdin)
 
     def connect_host(self, host: HostAddress, init: Process) -> None:
-        """Lead a wire from the bridge to a host that has just booted."""
-        self.disconnect_host(host)  # the kernel takes its time to clear away the wire of a host that ended by itself
+        """Connect a newly booted host to the bridge with a veth pair."""
+        self.disconnect_host(host)  # the kernel is slow to remove the veth of a host that exited
+        # stay in the PID namespace in which `init.pid` is valid
         bridge = [
             "nsenter",
             f"--target={self.require_init().pid}",
             "--net",
             "--",
-        ]  # in the PID namespace that the init's pid is of
+        ]
         run(*bridge, "ip", "-batch", "-", stdin=_port_commands(host, init.pid))
         inside = ["nsenter", f"--target={init.pid}", "--net", "--", "ip", "-batch", "-"]
         run(*inside, stdin=_host_interface_commands(host))
 
     def disconnect_host(self, host: HostAddress) -> None:
-        """Pull the wire, so that nothing comes from the host any more. Idempotent."""
+        """Remove the host's link, so that it can send nothing more. Idempotent."""
         if f"{host.name}:" not in Path(f"/proc/{self.require_init().pid}/net/dev").read_text():
             return
         command = self.command("ip", "link", "del", "dev", host.name)
         subprocess.run(command, stderr=subprocess.DEVNULL, check=False)
 
     def ports(self) -> list[str]:
-        """Of the hosts that are on."""
+        """Return the bridge ports of the hosts that are on."""
         return [link["ifname"] for link in json.loads(self.run("ip", "-json", "link", "show", "master", layout.BRIDGE))]
 
     def resize_disk(self, host: str, size: int) -> None:
-        """Give a host's disk another size in bytes; not below what lies on it."""
+        """Resize a host's disk to `size` bytes, but not below its used space."""
         self.disks.resize(self.folder.disk(host), size)
 
     def disk_usage(self, host: str) -> tuple[int, int]:
-        """(used, free) bytes of a host's disk."""
+        """Return the (used, free) bytes of a host's disk."""
         process = self.process
         if process is None:
             return 0, 0
         return self.disks.usage(Path(f"/proc/{process.pid}/root{self.folder.disk(host)}"))
 
     def kill(self) -> None:
-        """End every process of the lab at once. Idempotent."""
+        """Kill every process of the lab. Idempotent."""
         for process in self.group.direct_processes(leaf=False):
             process.send_signal(signal.SIGKILL)
 

@@ -1,6 +1,6 @@
-"""The lab's scenario: a service, a dead leader, a dead worker, and how the cluster gets over both, live and with timings.
+"""Runs a failover demo: deploys a service, kills the leader and a worker, and shows the recovery with timings.
 
-Runs on whatever machines a Cluster has, so on virtual ones too. A step that fails ends it with LabError.
+It works on any Cluster, including virtual machines. A failed step raises LabError.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from examples.lab.processes import wait_for_condition
 
 IMAGE = "localhost:5000/hello:latest"
 SERVICE, SECOND_SERVICE = "scenario-web", "scenario-next"
-# The image's health check would have the first word on when a task runs, five seconds after its start.
+# Disable the image's health check, which would delay each task's Running state by five seconds.
 _CREATE_ARGS = ("service", "create", "--detach", "--no-resolve-image", "--no-healthcheck")
 _BOLD, _RESET = ("\x1b[1m", "\x1b[0m") if sys.stdout.isatty() else ("", "")
 
 
 class KillableMachine(Machine, Protocol):
-    """A machine whose power can be cut."""
+    """A machine whose power can be cut and restored."""
 
     def kill(self) -> None: ...
     def start(self) -> None: ...
@@ -38,7 +38,7 @@ class Scenario(Generic[B]):
         self.timings: dict[str, float] = {}
 
     def run(self) -> None:
-        """All steps. Raises LabError at the first that fails; the services are removed in the end."""
+        """Run all steps, then remove the services. Raises LabError at the first failure."""
         try:
             self.deploy()
             leader = self.kill_the_leader()
@@ -77,7 +77,7 @@ class Scenario(Generic[B]):
         return leader
 
     def _try_create_service(self, dead: B) -> bool:
-        """A name that is taken is an acknowledgement too: of an earlier attempt that was given up."""
+        """Try to create the second service. A name conflict counts as success: an attempt that timed out got through."""
         try:
             self.cluster.ask(*_CREATE_ARGS, "--name", SECOND_SERVICE, IMAGE, timeout=2, without=[dead])
         except LabError as error:

@@ -1,6 +1,6 @@
-"""The scenario on Vagrant's virtual machines, which the Vagrantfile beside this has made: `vagrant-scenario`.
+"""Implements `vagrant-scenario`, which runs the scenario on the virtual machines of the Vagrantfile in this directory.
 
-Commands go by ssh with Vagrant's own configuration; power cuts are Vagrant's forced halt.
+Commands run over ssh with Vagrant's configuration, and a power cut is `vagrant halt --force`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _BOOT_TIMEOUT = 300.0  # seconds
 
 
 class VagrantHost:
-    """A machine of the Vagrantfile, by its name."""
+    """A machine of the Vagrantfile, identified by name."""
 
     def __init__(self, name: str, ssh_config: Path = _SSH_CONFIG) -> None:
         self.name = name
@@ -31,7 +31,7 @@ class VagrantHost:
         self.ip = f"192.168.56.{(10 if self.is_manager else 100) + int(re.sub('[a-z]', '', name))}"
 
     def ssh_command(self, *command: str) -> list[str]:
-        """The command line that runs `command` there as root."""
+        """Return a command line that runs `command` on the machine as root."""
         options = ["-F", str(self.ssh_config), "-o", "ConnectTimeout=3", "-o", "BatchMode=yes"]
         return ["ssh", *options, self.name, "--", f"sudo {shlex.join(command)}"]
 
@@ -57,14 +57,14 @@ def _vagrant(*arguments: str) -> str:
 
 
 def parse_running_machines(status: str) -> list[str]:
-    """Names of the machines that run, by `vagrant status --machine-readable`, managers first."""
+    """Return the running machines in the output of `vagrant status --machine-readable`, managers first."""
     lines = [line.split(",") for line in status.splitlines()]
     names = {words[1] for words in lines if words[2:4] == ["state", "running"]}
     return sorted(names, key=lambda name: (not name.startswith("manager"), len(name), name))
 
 
 def main(arguments: Sequence[str]) -> int:
-    """`vagrant-scenario`: form the cluster where the machines are none yet, and run the scenario on it."""
+    """Form the cluster if the machines are not one yet, and run the scenario."""
     if arguments:
         print(f"usage: vagrant-scenario (it takes no arguments, not {arguments[0]!r})", file=sys.stderr)
         return 2

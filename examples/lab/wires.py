@@ -1,4 +1,4 @@
-"""Puts what is wrong between hosts into force on the rack's bridge: nftables, tc, and the process that delays."""
+"""Applies network faults on the rack's bridge, using nftables, tc and the delay process."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from examples.lab.rack import Rack
 
 
 class FaultInjector:
-    """The links of one lab. Several processes may change them at the same time."""
+    """Manages the network faults of one lab. Several processes can change them concurrently."""
 
     def __init__(self, folder: Folder, rack: Rack, hosts: Sequence[HostAddress]) -> None:
         self.folder = folder
@@ -34,7 +34,7 @@ class FaultInjector:
             return Faults()
 
     def update(self, change: Callable[[Faults], None]) -> None:
-        """Change what is wrong, in force when this returns. Raises LabError."""
+        """Modify the faults. They are in effect when this returns. Raises LabError."""
         with self._locked():
             faults = self.faults()
             change(faults)
@@ -42,7 +42,7 @@ class FaultInjector:
             self._enforce(faults)
 
     def reapply(self) -> None:
-        """Put what is wrong, if anything is, into force again, for a port that is new."""
+        """Apply any existing faults again, so that they cover a new port."""
         with self._locked():
             if (faults := self.faults()).entries:
                 self._enforce(faults)
@@ -56,7 +56,7 @@ class FaultInjector:
         subprocess.run(commands, input=faults.tc_commands(self.hosts), text=True, capture_output=True, check=False)
 
     def _reload_delayer(self) -> None:
-        """Let the process that delays read the delays; start it where there is none."""
+        """Make the delay process reload its delays, or start it if it is not running."""
         process = Process.load(self.folder.delayer)
         if process is not None:
             process.send_signal(signal.SIGHUP)

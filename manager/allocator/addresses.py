@@ -1,10 +1,10 @@
-"""Addresses on one network: which are taken, and the next free one of each family. Derived from the view, never stored.
+"""Allocates IP addresses on one network. The addresses in use are derived from the view and never stored.
 
-An address is taken from its task's allocation until its container has ended. Search begins behind the newest
-allocation, so that a freed address rests for as long as possible.
+A task holds its address from allocation until its container exits. The search starts after the newest allocation, so that a freed
+address is reused as late as possible.
 
-An IPv6 address ends with its owner's IPv4 address wherever that can be. Containers' MAC addresses follow from the IPv4 address:
-so whoever gets an address of either kind that another one had has that one's MAC address, too, and no neighbour's cache is wrong.
+If possible, an IPv6 address ends with its owner's IPv4 address. A container's MAC address is also derived from the IPv4 address,
+so a reused address of either family keeps its MAC address and neighbor caches stay valid.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from common.model.network import NetworkStatus, network_status
 from manager.store.base import View
 
 Subnet = IPv4Network | IPv6Network
-_MAX_PAIRED_PREFIX_LENGTH = 96  # bits of a prefix behind which an IPv4 address has room
+_MAX_PAIRED_PREFIX_LENGTH = 96  # leaves 32 bits for an embedded IPv4 address
 
 
 def address_to_int(address: str) -> int:
-    """An address, with or without prefix length, as a number; -1 where it is none."""
+    """Convert an address, with or without a prefix length, to an integer. Return -1 if it is invalid."""
     bare = address.partition("/")[0]
     try:
         return int.from_bytes(socket.inet_pton(socket.AF_INET6 if ":" in bare else socket.AF_INET, bare), "big")
@@ -33,7 +33,7 @@ def address_to_int(address: str) -> int:
 
 
 class AddressPool:
-    """One IPAM pool. `take()` marks what it returns as taken."""
+    """Tracks the used addresses of one IPAM pool. Allocated addresses are returned with the subnet's prefix length."""
 
     def __init__(self, pool: IPAMPool) -> None:
         self.subnet: Subnet = ip_network(pool.subnet)
@@ -53,26 +53,26 @@ class AddressPool:
             self._cursor = address + 1
 
     def contains(self, address: int, version: int) -> bool:
-        """Whether the address is one of this subnet."""
+        """Return whether the address is in this pool's subnet."""
         low, high = int(self.subnet.network_address), int(self.subnet.broadcast_address)
         return self.subnet.version == version and low <= address <= high
 
     def allocate_exact(self, address: int) -> str | None:
-        """The address with the subnet's prefix length; None where it is taken. It may lie outside of the range."""
+        """Allocate the given address, which may be outside the pool's range. Return None if it is in use."""
         if address in self.taken:
             return None
         self.taken.add(address)
         return f"{_format_address(address, self.subnet.version)}/{self.subnet.prefixlen}"
 
     def allocate_paired(self, address: int) -> str | None:
-        """The address that ends with this IPv4 address; None where the range has none, or it is taken."""
+        """Allocate the IPv6 address that embeds this IPv4 address. Return None if it is out of range or in use."""
         first = int(self.subnet.network_address)
         paired = first + address
         room = self.subnet.version == 6 and self.subnet.prefixlen <= _MAX_PAIRED_PREFIX_LENGTH
         return self.allocate_exact(paired) if room and self._low <= paired <= self._high else None
 
     def allocate(self) -> str | None:
-        """The next free address with the subnet's prefix length; None where all are taken."""
+        """Allocate the next free address. Return None if the pool is exhausted."""
         for candidate in chain(range(self._cursor, self._high + 1), range(self._low, self._cursor)):
             if candidate not in self.taken:
                 self.taken.add(candidate)
@@ -82,9 +82,9 @@ class AddressPool:
 
 
 class AddressAllocator:
-    """All addresses of one network at the moment of `view`, and what is taken from it afterwards.
+    """Allocates addresses on one network, starting from the state in `view`.
 
-    `but`: a guest whose addresses count as free.
+    `but` is the ID of an attached container whose addresses count as free.
     """
 
     def __init__(self, view: View, network: Network, *, but: str = "") -> None:
@@ -102,7 +102,7 @@ class AddressAllocator:
         return network_status(self._pools)
 
     def allocate(self) -> list[str] | None:
-        """One address of each family that the network has; None where one of them is exhausted."""
+        """Allocate one address per address family of the network. Return None if any family is exhausted."""
         families = self._pools_by_family()
         found: dict[int, str] = {}
         for version in families:
@@ -111,9 +111,10 @@ class AddressAllocator:
         return list(found.values()) if found and len(found) == len(families) else None
 
     def allocate_requested(self, wishes: Sequence[str]) -> list[str]:
-        """The same, with the `wishes` (without prefix length) for their families.
+        """Allocate the requested addresses (`wishes`, without prefix length), and a free address for each remaining family.
 
-        Raises InvalidArgument (a wish of no subnet), Forbidden (it is taken), Conflict (exhausted).
+        Raises InvalidArgument if an address is in none of the subnets, Forbidden if it is in use, and Conflict if a family is
+        exhausted.
         """
         name = self.network.spec.name
         given = {6 if ":" in wish else 4: self._allocate_exact(wish) for wish in wishes}
@@ -125,7 +126,7 @@ class AddressAllocator:
         return list(given.values())
 
     def _allocate_in_family(self, version: int, given: Mapping[int, str]) -> str | None:
-        """A free address; one of IPv6 that goes with the IPv4 address that was given, if there is one."""
+        """Allocate a free address of one family. For IPv6, prefer the address paired with the IPv4 address in `given`."""
         pools = self._pools_by_family()[version]
         if version == 6 and 4 in given:
             paired = (pool.allocate_paired(address_to_int(given[4])) for pool in pools)

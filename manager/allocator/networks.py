@@ -1,4 +1,4 @@
-"""What an overlay network needs: subnets out of the cluster's address pool, gateways, a VXLAN id."""
+"""Allocates an overlay network's subnets from the cluster's address pool, along with its gateways and VXLAN ID."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from manager.allocator.addresses import Subnet
 from manager.store.base import View
 
 FIRST_VNI = 4096
-_VNI_HASH_RANGE = 1 << 23  # half of those there are: the search goes on behind them
+_VNI_HASH_RANGE = 1 << 23  # half of the VNI space, so that the search can continue past it
 IPV6_POOL = "fd5a:6f61:6c01::/48"
 VNI_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 
@@ -25,7 +25,7 @@ def is_network_allocated(network: Network) -> bool:
 
 
 def allocate_network(view: View, network: Network) -> Network | None:
-    """`network` with all that it needs; None where the address pool is exhausted."""
+    """Return the network with its subnets, gateways and VNI allocated, or None if the address pool is exhausted."""
     used = [*overlay_subnets(view, network.id), *_lingering_subnets(view), *_node_addresses(view)]
     wanted = list(network.spec.ipam.config) if network.spec.ipam else []
     versions = {ip_network(pool.subnet).version for pool in wanted if pool.subnet}
@@ -46,7 +46,7 @@ def allocate_network(view: View, network: Network) -> Network | None:
 
 
 def has_subnet_collision(view: View, network: Network) -> bool:
-    """Whether an earlier network has one of its subnets: two that are made at the same moment, through any manager, choose the same."""
+    """Return whether an older network overlaps this one. Networks that are created concurrently can choose the same subnet."""
     own = [ip_network(pool.subnet) for pool in network.ipam.config]
     return any(
         one.version == subnet.version and one.overlaps(subnet)
@@ -58,12 +58,12 @@ def has_subnet_collision(view: View, network: Network) -> bool:
 
 
 def overlay_subnets(view: View, but: str = "") -> Iterator[Subnet]:
-    """All subnets of the cluster's networks, given or allocated, without those of network `but`."""
+    """Yield the requested or allocated subnets of all overlay networks, except the network with ID `but`."""
     return (subnet for _, subnet in subnets_with_networks(view, but))
 
 
 def subnets_with_networks(view: View, but: str = "") -> Iterator[tuple[Network, Subnet]]:
-    """The same with their networks."""
+    """Yield (network, subnet) for all overlay networks, except the network with ID `but`."""
     for network in view.all(Network):
         pools = network.ipam.config or (network.spec.ipam.config if network.spec.ipam else [])
         if network.id != but and network.spec.driver == "overlay":
@@ -71,7 +71,7 @@ def subnets_with_networks(view: View, but: str = "") -> Iterator[tuple[Network, 
 
 
 def _lingering_subnets(view: View) -> Iterator[Subnet]:
-    """Subnets of networks that were removed, but whose tasks still stop: nodes have them until then."""
+    """Yield the subnets of deleted networks whose tasks are still stopping, because nodes still use them."""
     for id in view.sizes(Task, "network"):
         if view.get(Network, id) is None:
             task = next((task for task in view.find(Task, "network", id) if not task.status.state.terminal), None)
@@ -80,16 +80,19 @@ def _lingering_subnets(view: View) -> Iterator[Subnet]:
 
 
 def _node_addresses(view: View) -> Iterator[Subnet]:
-    """Addresses by which nodes are reached."""
+    """Yield the nodes' own addresses, as single-host networks."""
     for node in view.all(Node):
         for address in (node.status.addr, node.manager_status.addr.rpartition(":")[0] if node.manager_status else ""):
-            with suppress(ValueError):  # none, or a name
+            with suppress(ValueError):  # empty, or a hostname
                 yield ip_network(address.strip("[]"))
 
 
 def _node_local_subnets(view: View) -> Iterator[Subnet]:
-    """The subnets that nodes' machines are in: other machines there should not be taken for containers. And those of the nodes' own
-    networks, beside which the cluster's could not be there."""
+    """Yield the subnets that overlay networks should avoid.
+
+    These are the hosts' subnets, whose other machines would be mistaken for containers, and those of node-local networks, which
+    cannot coexist with an overlapping overlay.
+    """
     return (
         ip_network(subnet)
         for node in view.all(Node)
@@ -103,7 +106,7 @@ def _default_pools(view: View) -> list[tuple[str, int]]:
 
 
 def _first_free_subnet(pools: list[tuple[str, int]], used: list[Subnet]) -> str:
-    """The first subnet of the pools that overlaps with none in `used`; "" where there is none."""
+    """Return the first subnet in the pools that overlaps nothing in `used`, or "" if there is none."""
     for pool, size in pools:
         network = ip_network(pool)
         step = 1 << (network.max_prefixlen - size)
@@ -131,6 +134,6 @@ def _allocate_vni(view: View, network: Network) -> int:
     wanted = network.spec.options.get(VNI_OPTION, "").split(",")[0]
     if wanted:
         return int(wanted)
-    # By the network's id, so that it is no other's that was removed a moment ago and that nodes still have.
+    # Start from a hash of the ID, to avoid the VNI of a recently deleted network that nodes may still have.
     used, first = {other.vni for other in view.all(Network)}, crc32(network.id.encode()) % _VNI_HASH_RANGE
     return next(vni for vni in count(FIRST_VNI + first) if vni not in used)

@@ -1,4 +1,7 @@
-"""The nodes' own addresses on the ingress network: by them a published port reaches tasks on other nodes, and answers come back."""
+"""Allocates each node's address on the ingress network, and reports per-node network problems.
+
+The routing mesh uses that address to reach tasks on other nodes and to receive their replies.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +19,9 @@ from manager.store.base import Put, View
 
 
 def allocate_ingress_addresses(view: View) -> Iterator[Put]:
-    """An address for each node that has none, as soon as a service is on the network; none where they are exhausted.
+    """Allocate an address to each node that has none, once a service uses the ingress network and while addresses remain.
 
-    Until its node is removed, or the network is another one.
+    A node keeps its address until it is removed or the network is replaced.
     """
     network = _active_ingress_network(view)
     if network is None or not (waiting := _nodes_without_address(view, network)):
@@ -30,7 +33,7 @@ def allocate_ingress_addresses(view: View) -> Iterator[Put]:
 
 
 def node_network_errors(view: View) -> dict[str, str]:
-    """By node: a sentence about what keeps the cluster's networks from working there."""
+    """Return, by node ID, a message about what prevents cluster networking from working on that node."""
     found = [subnet_overlap_warnings(view), ingress_exhaustion_warnings(view), _port_conflicts(view)]
     return {node.id: "; ".join(told[node.id] for told in found if node.id in told) for node in view.all(Node)}
 
@@ -44,9 +47,10 @@ def _port_conflicts(view: View) -> dict[str, str]:
 
 
 def subnet_overlap_warnings(view: View) -> dict[str, str]:
-    """By node: a sentence about its machine's subnet, where a network has it too.
+    """Return, by node ID, a warning for each node whose host subnet overlaps an overlay network.
 
-    Such nodes came, or their machines moved, when the network had its subnet already. Many are in the same few ones.
+    This happens when a node joins or moves after the subnet was allocated. Many nodes share a subnet, so each subnet is checked
+    only once.
     """
     nearby = {text for node in view.all(Node) for text in node.description.subnets}
     given = list(subnets_with_networks(view)) if nearby else []
@@ -65,7 +69,7 @@ def _describe_overlap(nearby: str, given: Iterable[tuple[Network, Subnet]]) -> s
 
 
 def ingress_exhaustion_warnings(view: View) -> dict[str, str]:
-    """By node: a sentence about what it means that no address is left for it. Empty as long as there are any."""
+    """Return, by node ID, a warning for each node that has no ingress address because the network is exhausted."""
     network = _active_ingress_network(view)
     if (
         network is None
@@ -81,7 +85,7 @@ def ingress_exhaustion_warnings(view: View) -> dict[str, str]:
 
 
 def _active_ingress_network(view: View) -> Network | None:
-    """The ingress network, where a service is on it."""
+    """Return the ingress network if any service uses it."""
     network = find_ingress_network(view)
     used = network is not None and network.ipam.config and view.find(Service, "network", network.id)
     return network if used else None

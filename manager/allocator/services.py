@@ -1,4 +1,4 @@
-"""What a service's endpoint needs: a virtual IP on each of its networks, and a number for each published port."""
+"""Allocates a service's endpoint: a virtual IP on each of its networks, and a number for each published port."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ _PortIdentity = tuple[str, str, int, str]  # name, protocol, target, mode
 
 
 class NetworkAllocators:
-    """The networks of one view with their addresses, each read once and only where needed."""
+    """Creates and caches an AddressAllocator for each network of a view, on first use."""
 
     def __init__(self, view: View) -> None:
         self._view = view
         self._allocators: dict[str, AddressAllocator] = {}
 
     def for_network(self, id: str) -> AddressAllocator | None:
-        """None where the network is gone or has no subnet yet."""
+        """Return the network's allocator, or None if the network is deleted or has no subnet yet."""
         if id not in self._allocators:
             network = self._view.get(Network, id)
             if network is None or not network.ipam.config:
@@ -34,7 +34,10 @@ class NetworkAllocators:
         return self._allocators[id]
 
     def allocate(self, id: str, wishes: Sequence[str] = ()) -> list[str]:
-        """Free addresses on the network, the `wishes` among them. Raises Conflict, its text fit for a user, where there are none."""
+        """Allocate addresses on the network, including those requested in `wishes`.
+
+        Raises Conflict, with a user-facing message, on failure.
+        """
         addresses = self.for_network(id)
         if addresses is None:
             raise Conflict(f"network {id} has no subnet yet", ("network", id))
@@ -57,7 +60,7 @@ def find_ingress_network(view: View) -> Network | None:
 
 
 def service_overlay_networks(view: View, service: Service) -> list[Network]:
-    """The overlay networks that the service's tasks are on: its own, and ingress where all nodes lead to it."""
+    """Return the overlay networks of the service's tasks, including ingress if the service uses the routing mesh."""
     targets = [view.get(Network, attachment.target) for attachment in service.spec.task_template.networks]
     if uses_ingress(service.spec):
         targets.insert(0, find_ingress_network(view))
@@ -65,7 +68,7 @@ def service_overlay_networks(view: View, service: Service) -> list[Network]:
 
 
 def allocate_endpoint(view: View, service: Service, networks: NetworkAllocators) -> Endpoint:
-    """The endpoint as it should be; what is allocated already stays. Raises Conflict where something is exhausted."""
+    """Return the service's desired endpoint, keeping existing allocations. Raises Conflict if addresses or ports are exhausted."""
     spec = _endpoint_spec(service)
     old = {vip.network_id: vip for vip in service.endpoint.virtual_ips}
     vips = [
@@ -76,7 +79,6 @@ def allocate_endpoint(view: View, service: Service, networks: NetworkAllocators)
 
 
 def is_endpoint_allocated(view: View, service: Service) -> bool:
-    """Whether nothing is left to allocate for the service's endpoint."""
     has = {vip.network_id for vip in service.endpoint.virtual_ips}
     wanted = (
         {network.id for network in service_overlay_networks(view, service)}
@@ -87,14 +89,14 @@ def is_endpoint_allocated(view: View, service: Service) -> bool:
 
 
 def all_published_ports(view: View, but: str) -> Iterable[tuple[Service, PortConfig]]:
-    """The published ports of all services other than `but`."""
+    """Yield the published ports of all services except the one with ID `but`."""
     for service in view.all(Service):
         if service.id != but:
             yield from ((service, port) for port in ports_of_service(service))
 
 
 def _allocate_ports(view: View, service: Service, spec: EndpointSpec) -> list[PortConfig]:
-    """The ports with their numbers: those that are given, those that were chosen before, then free ones."""
+    """Assign port numbers, preferring the requested number, then the previously allocated one, then a free one."""
     if not any(_needs_published_port(port) or _needs_health_port(port) for port in spec.ports):
         return spec.ports
     taken = {

@@ -1,6 +1,6 @@
-"""What would not work while a node is away, as far as managers know: each check is one pure function in CHECKS.
+"""Reports what would break while a node is offline. Each check in CHECKS is a pure function.
 
-Containers outside of services are the node's to count (worker/tunnel/absence.py).
+The node itself counts its standalone containers (worker/tunnel/absence.py).
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def _is_reachable(node: Node) -> bool:
 
 
 def check_services(known: ClusterState, node: Node) -> Iterator[Finding]:
-    """Those that have no other task that runs, and jobs, which begin again."""
+    """Report services that run only on this node, and jobs that would have to restart."""
     view = known.view
     running = {task.service_id: task for task in view.find(Task, "node", node.id) if _is_running(task)}
     loads = NodeLoadCache().node_loads(view) if running else []
@@ -69,7 +69,7 @@ def check_services(known: ClusterState, node: Node) -> Iterator[Finding]:
 
 
 def check_ordered_services(known: ClusterState, node: Node) -> Iterator[Finding]:
-    """Of services with `one_by_one`: a second one that is not up may be one too many for a database."""
+    """Report `one_by_one` services that already have an unhealthy replica: a database may not survive losing a second one."""
     for task in filter(_is_running, known.view.find(Task, "node", node.id)):
         service = known.view.get(Service, task.service_id)
         if service and (other := find_unhealthy_peer(known.view, service, task.slot)):
@@ -107,7 +107,7 @@ def _service_finding(view: View, service: Service, task: Task, node: Node, loads
 
 
 def _single_copy_volumes(view: View, service: Service, task: Task, node: Node) -> set[str]:
-    """The task's volumes that no other node has, and that have no copies."""
+    """Return the task's volumes that are not replicated and exist on no other node."""
     names = local_volume_names(task, service.spec.task_template)
     local = {name for name in names if not ((home := find_placement(view, name)) and has_replica(view, home))}
     elsewhere = (other.description.volumes or () for other in view.all(Node) if other.id != node.id)
@@ -115,7 +115,7 @@ def _single_copy_volumes(view: View, service: Service, task: Task, node: Node) -
 
 
 def check_registry_blobs(known: ClusterState, node: Node) -> Iterator[Finding]:
-    """Bytes that only this node has."""
+    """Report registry blobs that only this node stores."""
     if known.view.count(Node) > 1 and (
         alone := sum(content.holders == [node.id] for content in known.view.find(RegistryContent, "node", node.id))
     ):

@@ -1,6 +1,7 @@
-"""Accounts of registries that clients send along with a service (--with-registry-auth): kept sealed with it, for its tasks' nodes.
+"""Stores the registry credentials that clients send with a service (--with-registry-auth).
 
-They are never shown again. What they are is between clients and registries: here they are the header's text.
+They are encrypted in the service record, sent to the nodes that run its tasks, and never returned by the API. They are handled in
+the form of the X-Registry-Auth header.
 """
 
 from __future__ import annotations
@@ -16,15 +17,18 @@ REGISTRY_AUTH_HEADER = "X-Registry-Auth"
 
 
 def credentials_for_create(vault: Vault, service_id: str, spec: ServiceSpec, request: web.Request) -> bytes:
-    """What is kept with a new service. Raises InvalidArgument."""
+    """Return the encrypted credentials to store with a new service. Raises InvalidArgument."""
     return seal_service_credentials(vault, service_id, _request_credentials(request, spec))
 
 
 def credentials_for_update(
     vault: Vault, service: Service, spec: ServiceSpec, request: web.Request, *, back: bool = False
 ) -> tuple[bytes, bytes]:
-    """What is kept with a service from now on, and with its present spec: the account that comes along, else that of the spec that the
-    client names, or that the service goes `back` to. Raises InvalidArgument."""
+    """Return the encrypted credentials for the updated service and for the spec that it would roll back to.
+
+    Credentials in the request take precedence. Otherwise they come from the spec that `registryAuthFrom` selects, or from the
+    previous spec on a rollback (`back`). Raises InvalidArgument.
+    """
     text, source = _request_credentials(request, spec), request.query.get("registryAuthFrom", "")
     if not text and source not in ("", "spec", "previous-spec"):
         raise InvalidArgument(f"unsupported registryAuthFrom value {source!r}: it is spec or previous-spec")

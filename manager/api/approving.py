@@ -1,4 +1,4 @@
-"""Somebody approves an update that waits after its canary. Docker's API has no place for that."""
+"""Endpoint that approves an update waiting after its canary. This is an extension to the Docker API."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class CanaryApprovalApi(Endpoints):
         return [web.post("/shoal/v1/cluster/services/{id}/approve", self.approve)]
 
     async def approve(self, request: web.Request) -> web.Response:
-        """`version`: that of the service as whoever approves saw it. A later spec is not what he meant."""
+        """Approve the pending update. If `version` is given, reject the request when the spec has changed since that version."""
         seen = http.query_int(request, "version")
 
         def build(view: View) -> tuple[Sequence[Change], None]:
@@ -36,7 +36,7 @@ class CanaryApprovalApi(Endpoints):
 
 
 def _check_approvable(service: Service) -> None:
-    """Also a canary that is not up yet may be approved. Raises Conflict."""
+    """Raise Conflict if there is no canary or it has failed. A canary that is still starting can be approved."""
     name, status = service.spec.name, service.update_status
     if service.trial is None:
         raise Conflict(f"no update of service {name} waits for approval", ("service", service.id))

@@ -1,4 +1,4 @@
-"""`GET /shoal/v1/cluster/audit`: who changed what, as lines of JSON; then what is changed from now on."""
+"""Streams past and new audit records as JSON lines (`GET /shoal/v1/cluster/audit`)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from manager.state.audit import format_audit_entry
 from manager.store.trail import AuditEntry
 
 PATH = "/shoal/v1/cluster/audit"
-_BATCH_SIZE = 200  # records that are looked at at a time: others wait meanwhile
+_BATCH_SIZE = 200  # records processed before yielding to the event loop
 _FILTERS = ("user", "type", "event", "name")
 
 
@@ -28,7 +28,7 @@ class AuditApi(Endpoints):
         return [web.get(PATH, self.read, allow_head=False)]
 
     async def read(self, request: web.Request) -> web.StreamResponse:
-        """`since` and `until` as of GET /events: without `since` nothing of the past."""
+        """Stream the audit log. `since` and `until` work as in GET /events: `since` is needed to get past records."""
         if caller.current().role != caller.ADMIN:
             raise Forbidden("the audit is for administrators")
         filters = Filters.parse(request.query.get("filters"), _FILTERS)
@@ -81,7 +81,7 @@ def _has_passed(until: int | None) -> bool:
 
 
 def matches_filters(record: dict[str, Any], filters: Filters) -> bool:
-    """Whether who asked is among the users, and one object fits all that is said of objects."""
+    """Return whether the record matches the user filter and one of its objects matches all the other filters."""
     return filters.matches_exact("user", record["User"]) and any(
         filters.matches_exact("type", one["Kind"])
         and filters.matches_exact("event", one["Action"])

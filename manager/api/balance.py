@@ -1,4 +1,4 @@
-"""Rebalancing as users ask for it: which tasks would move, now or whenever a node has come."""
+"""Endpoints that preview, start and configure task rebalancing."""
 
 from __future__ import annotations
 
@@ -20,11 +20,15 @@ from manager.store.base import Change, Put, View
 from manager.validation.releases import check_managers_support
 
 PATH = "/shoal/v1/cluster/balance"
-MAX_LISTED_MOVES = 100  # moves that are shown
+MAX_LISTED_MOVES = 100  # moves listed in a preview
 
 
 class RebalanceRequest(Spec, frozen=True, kw_only=True):
-    """`now`: move tasks until all is at rest. `always`: do so whenever a node has joined or come back; None: as before."""
+    """A request to start or configure rebalancing.
+
+    `now` moves tasks until the cluster is balanced. `always` does so whenever a node joins or recovers; None keeps the current
+    setting.
+    """
 
     now: bool = False
     always: bool | None = None
@@ -35,7 +39,7 @@ class RebalanceApi(Endpoints):
         return [web.get(PATH, self.show), web.post(PATH, self.configure)]
 
     async def show(self, request: web.Request) -> web.Response:
-        """With `plan` also the next moves: they take a look at all tasks."""
+        """Return the rebalancing state. With `plan`, include the next moves, which requires a scan of all tasks."""
         view = self._context.view
         cluster = next(iter(view.all(Cluster)))
         found: shapes.Json = {"Always": cluster.rebalances, "UnderWay": cluster.rebalancing is not None}

@@ -1,6 +1,7 @@
-"""Certificates over HTTP: the roots, joining by a token, renewing. The asking side is common/identity/requests.py.
+"""Cluster CA endpoints: fetch the root certificates, join with a token, and renew node certificates.
 
-On the UNIX socket the own node asks, which needs no certificate; on the TLS port the guard has checked who asks.
+The client is common/identity/requests.py. Requests on the UNIX socket come from the local node and need no certificate. Requests
+on the TLS port have been checked by manager/ca/guard.py.
 """
 
 from __future__ import annotations
@@ -40,8 +41,8 @@ from manager.state.lookup import manager_addresses
 from manager.store.base import Change, Put, View
 from manager.validation.releases import check_new_manager
 
-RENEWAL_GRACE_PERIOD = timedelta(days=30)  # after its certificate's end a node may still come back by its key
-RENEWAL_COMMIT_TIMEOUT = 3.0  # seconds that a renewal waits for the managers to agree
+RENEWAL_GRACE_PERIOD = timedelta(days=30)  # how long after expiry a node can still renew with its key
+RENEWAL_COMMIT_TIMEOUT = 3.0  # seconds a renewal waits for its commit
 
 log = structlog.get_logger()
 
@@ -94,7 +95,7 @@ class NodeCertificateApi(Endpoints):
         return await self._renew_certificate(_cluster_with_ca(self._context.view), self._get_node(node_id), given.csr)
 
     async def renew_expired(self, request: web.Request) -> web.Response:
-        """A node whose certificate ended while it was off: it proves itself by the certificate's key."""
+        """Renew a certificate that expired while its node was offline. The node authenticates with that certificate's key."""
         from manager.ca.certificates import certificate_identity, check_chain, matches_csr
 
         given = await http.read_json(request, RenewRequest)
@@ -113,7 +114,7 @@ class NodeCertificateApi(Endpoints):
         return await self._renew_certificate(cluster, self._get_node(peer.node_id), given.csr)
 
     async def issue_locked_certificate(self, request: web.Request) -> web.Response:
-        """For the own node alone, which keeps it for the time in which it is locked."""
+        """Issue the certificate that the local node uses while its manager is locked. Other nodes are refused."""
         given = await http.read_json(request, RenewRequest)
         if request.secure:
             raise Forbidden("only a manager's own node gets a stand-in certificate from it")
@@ -122,7 +123,7 @@ class NodeCertificateApi(Endpoints):
         )
 
     async def _latest_cluster(self) -> Cluster:
-        """The cluster as any manager knows it: a token or a node may have gone a moment ago."""
+        """Return the cluster after a read barrier, because a token or node may just have been revoked on another manager."""
         await self._context.store.barrier()
         return _cluster_with_ca(self._context.view)
 
@@ -133,7 +134,7 @@ class NodeCertificateApi(Endpoints):
         return node
 
     async def _renew_certificate(self, cluster: Cluster, node: Node, csr: str, wanted: str = "") -> web.Response:
-        """Where managers cannot agree a node renews all the same: by new certificates they reach each other again."""
+        """Issue a new certificate, even without quorum: managers may need new certificates to reach each other again."""
         answer = await self._issue_certificate(cluster, node, csr, wanted)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
@@ -180,7 +181,7 @@ def certificate_response(context: Context, cluster: Cluster, peer: Peer, certifi
 
 
 def _cluster_with_ca(view: View) -> Cluster:
-    """Raises Unavailable where the cluster has no root."""
+    """Return the cluster. Raises Unavailable if it has no root CA."""
     cluster = next(iter(view.all(Cluster)), None)
     if cluster is None:
         raise NotFound("this manager does not know its cluster yet: ask another one, or try again")

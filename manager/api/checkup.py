@@ -1,4 +1,7 @@
-"""`shoal doctor` and `network doctor`: every node is asked what is wrong with it; the first adds what is wrong with the nodes together."""
+"""Endpoints for `shoal doctor` and `shoal network doctor`.
+
+Both collect a report from every node. `shoal doctor` also runs the cluster-wide checks.
+"""
 
 from __future__ import annotations
 
@@ -32,10 +35,10 @@ from manager.api.web_doctor import check_web_routes
 from manager.ca.guard import is_manager_request
 from manager.state.lookup import find_object, node_name
 
-READ_BARRIER_TIMEOUT = 2.0  # seconds that the other managers may take to say what is new
+READ_BARRIER_TIMEOUT = 2.0  # seconds
 CONNECT_TIMEOUT = 2.0
 NodeResponse = wire.NetworkReport | UnreachableNode
-MAX_CONCURRENT_NODES = 50  # nodes
+MAX_CONCURRENT_NODES = 50  # nodes queried in parallel
 
 
 class DoctorApi(Endpoints):
@@ -43,7 +46,7 @@ class DoctorApi(Endpoints):
         return [web.post(CLUSTER_CHECKUP_PATH, self.run_checks)]
 
     async def run_checks(self, request: web.Request) -> web.Response:
-        """Also where no manager leads: that is found, too."""
+        """Run all checks. This also works without a leader, which is reported as a finding."""
         wish = await http.read_json(request, CheckupRequest)
         with suppress(Unavailable, TimeoutError):
             async with asyncio.timeout(READ_BARRIER_TIMEOUT):
@@ -90,7 +93,7 @@ def _unreachable_finding(node: UnreachableNode) -> Finding:
 
 
 async def check_peer_port(peers: str) -> list[Finding]:
-    """Whether this manager can connect to a node at host:port, where others fetch images and reach its tasks' containers."""
+    """Check that this manager can connect to a node's peer port (host:port), which serves images and container access."""
     host, _, port = peers.rpartition(":")
     if not host:
         return []
@@ -108,7 +111,7 @@ async def check_peer_port(peers: str) -> list[Finding]:
 
 
 def findings_from_report(report: wire.NetworkReport, asked: float, answered: float) -> Iterator[Finding]:
-    """What a node's answer means; the times are by this manager's clock."""
+    """Convert a node's report to findings. `asked` and `answered` are the request and response times on this manager's clock."""
     yield from report.findings
     yield from map(network_finding, report.differences)
     if report.error:
@@ -121,7 +124,7 @@ def findings_from_report(report: wire.NetworkReport, asked: float, answered: flo
 
 
 class NetworkDoctorApi(Endpoints):
-    """`network doctor`: how the nodes' kernels' networks differ from what they should be."""
+    """Serves `network doctor`, which compares each node's kernel network state with the desired state."""
 
     def routes(self) -> list[web.RouteDef]:
         return [web.post(doctor.CLUSTER_DOCTOR_PATH, self.diagnose)]
@@ -152,7 +155,7 @@ class NetworkDoctorApi(Endpoints):
 
 
 async def request_node_report(context: Context, node: Node, request: wire.NetworkRequest) -> NodeResponse:
-    """What the node says; it may be that its network could not be examined."""
+    """Request a report from a node. A report that arrives may still contain an error instead of network results."""
     try:
         return await context.dispatcher.check_node_network(node.id, request)
     except ShoalError as error:

@@ -1,4 +1,4 @@
-"""What may be wrong with the nodes together, by what a manager knows: each check is one pure function in CHECKS."""
+"""Cluster-wide doctor checks. Each check in CHECKS is a pure function, and its name is shown to the user if it raises."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from manager.validation.releases import describe_unreadable_objects
 
 
 class ClusterState(NamedTuple):
-    """`leads`: whether there is a leader. `votes`: whether the managers decide by majority, not etcd in their place."""
+    """The input to a cluster check. `leads` is true if there is a leader; `votes` is true for Raft and false for an etcd store."""
 
     view: View
     leads: bool = True
@@ -68,7 +68,7 @@ def nodes(known: ClusterState) -> Iterator[Finding]:
 
 
 def removal_commands(view: View, node: Node) -> str:
-    """The commands that take a lost node out of the cluster."""
+    """Return the commands that remove a lost node from the cluster."""
     name = unique_node_name(view, node)
     first = f"`shoal node demote {name}`, then " if node.spec.role == "manager" else ""
     return f"{first}`shoal node rm {name}`"
@@ -88,7 +88,7 @@ def versions(known: ClusterState) -> Iterator[Finding]:
 
 
 def releases(known: ClusterState) -> Iterator[Finding]:
-    """Managers that cannot read the state."""
+    """Report managers whose release is too old to read the current state."""
     for node in known.view.all(Node):
         is_silent = node.manager_status is not None and node.manager_status.reachability == "unreachable"
         if (
@@ -164,11 +164,12 @@ def addresses(known: ClusterState) -> Iterator[Finding]:
     for told in (subnet_overlap_warnings(known.view), ingress_exhaustion_warnings(known.view)):
         for node_id, text in told.items():
             if node := known.view.get(Node, node_id):
-                yield Finding(level=WARNING, topic="addresses", text=text, node=node_name(node))  # it says what to do
+                # text includes the fix
+                yield Finding(level=WARNING, topic="addresses", text=text, node=node_name(node))
 
 
 def web(known: ClusterState) -> Iterator[Finding]:
-    """What keeps people from addresses that somebody chose."""
+    """Report certificates that cannot be issued or renewed, and nodes whose proxy does not serve routes."""
     view, now = known.view, known.view.now
     if not view.sizes(Service, "web"):
         return

@@ -1,4 +1,4 @@
-"""What the endpoints work with, and how they change the store."""
+"""Provides the dependencies and the transaction helper that all API handlers share."""
 
 from __future__ import annotations
 
@@ -27,9 +27,10 @@ MAX_COMMIT_ATTEMPTS = 50
 
 @dataclass(frozen=True)
 class Context:
-    """One manager's parts, for everything that serves a request.
+    """The manager components that request handlers use.
 
-    `node_id` is the node it runs on, `pools` what a new cluster's networks are cut from. `names`: where those of web addresses lead.
+    `node_id` is the local node, `pools` are the address pools for a new cluster's networks, and `names` holds the DNS check
+    results for route hostnames.
     """
 
     store: Store
@@ -42,15 +43,15 @@ class Context:
 
     @property
     def view(self) -> View:
-        """What whoever asks may see."""
+        """The current state, limited to what the caller is allowed to see."""
         return view_for_caller(self.store.view(), caller.current())
 
     async def transact(self, build: Callable[[View], tuple[Sequence[Change], T]], *, leading: bool = False) -> T:
-        """Commit what `build` makes of a view, again on a fresh view while others change the same objects in between.
+        """Commit the changes that `build` computes from a view and return its second result. Retry on version conflicts.
 
-        `build` raises what the user has to be told; its second result is returned. What it refuses on a view that may be
-        older than what other managers acknowledged, it is asked again on one that is not. `leading`: only as the leader.
-        It sees everything; what comes of it is checked against what the asker may change.
+        If `build` raises a ShoalError, it runs again after a read barrier before the error reaches the user, because the first
+        view may have been stale. `build` sees the whole state; its changes are then checked against the caller's permissions.
+        With `leading`, the commit succeeds only on the leader.
         """
         current = False
         for _ in range(MAX_COMMIT_ATTEMPTS):
@@ -74,7 +75,7 @@ class Context:
 
 
 class Endpoints:
-    """One topic's. Its `routes()` say which there are."""
+    """Base class for the handlers of one resource. Subclasses list their handlers in `routes()`."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -82,6 +83,6 @@ class Endpoints:
     async def _commit_and_respond(
         self, build: Callable[[View], tuple[Sequence[Change], None]], status: int = 204
     ) -> web.Response:
-        """Commit what `build` makes of a view, and answer with the status alone."""
+        """Run `build` as a transaction and return an empty response with `status`."""
         await self._context.transact(build)
         return http.empty_response(status)

@@ -1,6 +1,4 @@
-"""What Docker's own clients cannot know: fields of ours, which they leave out when they send a spec back, and that a cluster may be
-there before anybody made it.
-"""
+"""Compatibility with Docker clients, which drop Shoal's extension fields from specs and do not expect an implicit cluster."""
 
 from __future__ import annotations
 
@@ -15,15 +13,17 @@ from common.model import Cluster, ServiceSpec
 from common.model.beyond import EXTENSION_FIELDS
 from common.model.service import NetworkAttachmentConfig, Placement
 
-SHOAL_AGENT_PREFIX = "shoal"  # how the User-Agent of clients begins that know all fields
+SHOAL_AGENT_PREFIX = "shoal"  # User-Agent prefix of clients that know all fields
 _DOCKER_CLI_AGENT_PREFIX = "Docker-Client/"
 T = TypeVar("T", bound=msgspec.Struct)
 
 
 def restore_extension_fields(before: ServiceSpec, given: ServiceSpec, agent: str) -> ServiceSpec:
-    """`given` with what a client of the name `agent` left out: of its container, its node, what it depends on, and of networks and
-    ports that are otherwise as they were."""
-    if agent.startswith(SHOAL_AGENT_PREFIX):  # they change networks in the task template alone
+    """Return `given` with the extension fields that the client `agent` dropped restored from `before`.
+
+    This covers the service, container and placement fields, and those of networks and ports that are otherwise unchanged.
+    """
+    if agent.startswith(SHOAL_AGENT_PREFIX):  # Shoal clients change networks only in the task template
         return given if given.task_template.networks else replace(given, networks=[])
     old, new = before.task_template, given.task_template
     if old.container_spec and new.container_spec:
@@ -39,7 +39,7 @@ def restore_extension_fields(before: ServiceSpec, given: ServiceSpec, agent: str
 
 
 def _merge_networks(before: ServiceSpec, given: ServiceSpec) -> list[NetworkAttachmentConfig]:
-    """Those of the task template, unless the client named or changed some only at the top."""
+    """Return the task template's networks, unless the client set or changed only the top-level ones."""
     old = before.task_template.networks
     inner, top = (
         _restore_unchanged_items(old, networks) for networks in (given.task_template.networks, given.networks)
@@ -54,11 +54,11 @@ def _restore_unchanged_items(before: Sequence[T], given: Sequence[T]) -> list[T]
 
 
 def _copy_extension_fields(before: T, given: T) -> T:
-    """`given`, with the other's fields as far as they are ours."""
+    """Return `given` with its extension fields copied from `before`."""
     return replace(given, **{name: getattr(before, name) for name in EXTENSION_FIELDS[type(given)]})
 
 
 def check_swarm_initialized(cluster: Cluster, agent: str) -> None:
-    """`docker swarm join-token` would show an empty token as if it were one. Raises NotAcceptable."""
+    """Raise NotAcceptable for the Docker CLI before `swarm init`, because `docker swarm join-token` would print an empty token."""
     if cluster.implicit and agent.startswith(_DOCKER_CLI_AGENT_PREFIX):
         raise NotAcceptable('other nodes cannot join this node yet: run "docker swarm init" first')

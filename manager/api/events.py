@@ -1,4 +1,4 @@
-"""The cluster's events in Docker's shape, as JSON lines that each worker merges into its own stream."""
+"""Streams cluster events in Docker's format, as JSON lines that each worker merges into its own event stream."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from manager.state.trials import awaits_approval
 from manager.store.base import ObjectChange, StoredObject, View
 
 EVENT_KINDS = (Service, Node, Secret, Config, Network, User, WebCertificate, VolumeHome, RegistryAccount)
-# Others are called as their kinds.
+# Other kinds use their lowercase class name as the event type.
 _EVENT_TYPES: dict[type[Any], str] = {WebCertificate: "certificate", VolumeHome: "volume", RegistryAccount: "registry"}
 
 
@@ -38,12 +38,12 @@ class EventsApi(Endpoints):
 
 
 def change_events(changed: ObjectChange) -> Iterator[dict[str, Any]]:
-    """The events that one change makes: none where only the system's own record of the object changed."""
+    """Yield the event for a store change, unless only internal fields changed."""
     subject = changed.object
     if not isinstance(subject, EVENT_KINDS) or (
         isinstance(subject, VolumeHome) and None in (changed.before, changed.after)
     ):
-        return  # of volumes that come and go, nodes tell
+        return  # nodes report volume creation and removal
     action = "create" if changed.before is None else "remove" if changed.after is None else "update"
     attributes = {"name": next(filter(None, object_names(subject)), "")}
     if action == "update":
@@ -55,7 +55,7 @@ def change_events(changed: ObjectChange) -> Iterator[dict[str, Any]]:
 
 
 def rebalance_events(view: View, changed: ObjectChange) -> Iterator[dict[str, Any]]:
-    """That a task begins to move to another node, as an event of its service."""
+    """Yield a service event when a task starts to move to another node."""
     task = changed.after
     if changed.before is not None or not isinstance(task, Task) or not task.replaces:
         return
@@ -79,7 +79,7 @@ def _build_event(subject: StoredObject, action: str, attributes: dict[str, str])
 
 
 def _update_attributes(before: Any, after: Any) -> dict[str, str]:
-    """What a client wants to know of an update, old and new: as Docker's event attributes name it."""
+    """Return the old and new values of an update, named like Docker's event attributes."""
     found: dict[str, str] = {}
     match after:
         case Service():
@@ -119,7 +119,7 @@ def _replicas(service: Service) -> str:
 
 
 def _autoscale_message(before: Service, after: Service) -> str:
-    """Why its load changed the number of tasks just now, or cannot."""
+    """Return the reason for a new autoscaling decision, or a new autoscaling error; otherwise ""."""
     old, new = before.scaling or ScalingStatus(), after.scaling or ScalingStatus()
     return new.why if new.at != old.at else new.trouble if new.trouble != old.trouble else ""
 
@@ -130,7 +130,7 @@ def _image(service: Service) -> str:
 
 
 def _job_run_attributes(before: Service, after: Service) -> dict[str, str]:
-    """The newest run of a job that began or ended."""
+    """Return the event attributes of the latest job run that started or finished."""
     known = before.job_status.runs if before.job_status else []
     news = [run for run in (after.job_status.runs if after.job_status else ()) if run not in known]
     if not news:

@@ -1,6 +1,6 @@
-"""Secrets and configs: created, listed, inspected, and removed when no service uses them. Only their labels change.
+"""Secret and config endpoints. Only labels can be updated, and an object that a service uses cannot be removed.
 
-Secrets are sealed, and never shown with their data; that of configs is part of every answer.
+Secret data is stored encrypted and is never returned. Config data is included in responses.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ F = TypeVar("F", Secret, Config)
 
 
 class _FileApi(Endpoints, Generic[F]):
-    """What both have in common. `what` is the word for one."""
+    """Handlers shared by secrets and configs. `what` is the singular name used in paths and messages."""
 
     what: str
     kind: type[F]
@@ -94,10 +94,10 @@ class _FileApi(Endpoints, Generic[F]):
 
     @abstractmethod
     def _new_object(self, id: str, given: Any) -> F:
-        """A new one. Raises InvalidArgument."""
+        """Validate the spec and return a new object. Raises InvalidArgument."""
 
     def _stored_data(self, known: F, data: bytes) -> bytes:
-        """What the store would have for `data`; an update may leave it out."""
+        """Return `data` as it would be stored. An update may omit the data."""
         return data or known.spec.data
 
 

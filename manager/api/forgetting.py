@@ -1,4 +1,4 @@
-"""Before an older version is installed: the cluster forgets what that could not read, and can do without."""
+"""Prepares for a downgrade by deleting nonessential records that an older release cannot read."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ class DowngradeApi(Endpoints):
         return [web.post(PATH, self.prepare_downgrade)]
 
     async def prepare_downgrade(self, _: web.Request) -> web.Response:
-        """`Forgotten` and `Left` are in words. What is left was made by people, and is theirs to remove."""
+        """Delete stack records and volume placements.
+
+        In the response, `Forgotten` describes what was deleted and `Left` the user-created objects that must be removed manually.
+        """
         return http.json_response(await self._context.transact(_downgrade_changes))
 
 

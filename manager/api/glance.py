@@ -1,6 +1,6 @@
-"""Nodes, services, tasks and stacks as small as a dashboard needs them: whoever looks on may have 10,000 tasks in view.
+"""Compact summaries of nodes, services, tasks and stacks for dashboards, which may display 10,000 tasks.
 
-Times are Unix seconds. Texts are users' own: whoever shows them must not take them for markup.
+Times are Unix seconds. Strings come from users and must not be rendered as markup.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from manager.store.base import View
 
 
 class Summary(msgspec.Struct, frozen=True, gc=False):
-    """Base of what is shown."""
+    """Base class for summaries."""
 
 
 class NodeSummary(Summary, frozen=True, gc=False):
-    """`cpus` in cores, `memory` in bytes; `reason`: what a user should know of it beside its state."""
+    """A node summary. `cpus` is in cores, `memory` is in bytes, and `reason` adds detail to the state."""
 
     id: str
     name: str
@@ -46,16 +46,19 @@ class UpdateSummary(Summary, frozen=True, gc=False):
 
 
 class CanarySummary(Summary, frozen=True, gc=False):
-    """An update that its canary alone has. `asked`: whether somebody has to approve it before it goes on."""
+    """An update that has reached only its canary tasks. `asked` is true if it is waiting for approval."""
 
     since: int
     asked: bool
 
 
 class ServiceSummary(Summary, frozen=True, gc=False):
-    """`wanted`: tasks that its spec asks for at a time, None where the nodes decide; `stopped`: there are none for now.
-    `follows`: how their number follows the load, "" where it does not.
-    `version`: the one that all tasks are to have. `next`: when a job runs next by its schedule, 0 where it has none."""
+    """A service summary.
+
+    `wanted` is the desired number of concurrent tasks, or None in global modes. `stopped` is true if the service was stopped.
+    `follows` describes autoscaling, or is "" without it. `version` is the spec version that all tasks should have. `next` is the
+    time of a job's next scheduled run, or 0.
+    """
 
     id: str
     name: str
@@ -77,7 +80,11 @@ class ServiceSummary(Summary, frozen=True, gc=False):
 
 
 class TaskSummary(Summary, frozen=True, gc=False):
-    """`slot`: 0 for global services; `since`: when it came into its state; `healthy`: None where it does not run, or starts again."""
+    """A task summary.
+
+    `slot` is 0 for global services. `since` is when the task entered its state. `healthy` is None unless the task is running and
+    not restarting.
+    """
 
     id: str
     service: str
@@ -94,7 +101,7 @@ class TaskSummary(Summary, frozen=True, gc=False):
 
 
 class StackSummary(Summary, frozen=True, gc=False):
-    """`revision`: 0 where the stack keeps none."""
+    """A stack summary. `revision` is 0 if the stack has no revisions."""
 
     name: str
     revision: int
@@ -152,7 +159,7 @@ def _describe_autoscaling(service: Service) -> str:
 
 
 def summarize_task(task: Task, note: str = "") -> TaskSummary:
-    """`note`: its error, or what else to say of it."""
+    """Summarize a task. `note` is its error or other status message."""
     status = task.status
     return TaskSummary(
         id=task.id,
@@ -171,7 +178,7 @@ def summarize_task(task: Task, note: str = "") -> TaskSummary:
 
 
 def summarize_stack(view: View, name: str) -> StackSummary | None:
-    """None where there is no such stack (any more)."""
+    """Summarize a stack, or return None if it does not exist."""
     found = next(iter(view.find(Stack, "name", name)), None)
     if found is None and not view.size(Service, "stack", name):
         return None

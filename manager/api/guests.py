@@ -1,4 +1,4 @@
-"""Guests: users' containers on attachable networks of the cluster get their addresses here, and give them back."""
+"""Allocates and releases addresses for standalone containers on attachable overlay networks."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class AttachmentsApi(Endpoints):
         ]
 
     async def look_up_network(self, request: web.Request) -> web.Response:
-        """For nodes whose worker does not know the network yet."""
+        """Look up a network for a worker that does not know it yet."""
         wish = await http.read_json(request, NetworkLookupRequest)
         network = find_object(self._context.view, Network, wish.network)
         if network is None:
@@ -50,7 +50,7 @@ class AttachmentsApi(Endpoints):
             node = require_object(view, Node, wish.node_id)
             network = _find_attachable_network(view, wish.network)
             others = [guest for guest in node.guests if not _is_attachment(guest, wish.container_id, network.id)]
-            # A place that the container has already, because its worker died before it left, is given anew.
+            # The container may still hold an address if its worker crashed before detaching it. Treat that address as free.
             free = AddressAllocator(view, network, but=wish.container_id)
             guest = AttachedContainer(
                 container_id=wish.container_id,
@@ -63,7 +63,7 @@ class AttachmentsApi(Endpoints):
         return http.json_response(await self._context.transact(build))
 
     async def detach(self, request: web.Request) -> web.Response:
-        """Idempotent."""
+        """Release a container's addresses. This is idempotent."""
         gone = await http.read_json(request, DetachRequest)
         check_node_identity(request, gone.node_id)
 

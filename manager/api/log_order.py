@@ -1,4 +1,4 @@
-"""Lines of many logs in order of time, each log being in order itself."""
+"""Merges several logs, each already sorted, in timestamp order."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ from itertools import count
 from typing import Generic, TypeVar
 
 T = TypeVar("T")
-MAX_BUFFERED_LINES = 100  # lines of each log that are read ahead of a slow client
-IDLE_LOG_TIMEOUT = 1.0  # seconds for which a log that says nothing holds up the others
-LIVE_LINE_AGE = timedelta(seconds=1)  # whoever wrote a line so recently has nothing older left
+MAX_BUFFERED_LINES = 100  # lines buffered per log for a slow client
+IDLE_LOG_TIMEOUT = 1.0  # seconds that an idle log can delay the others
+LIVE_LINE_AGE = timedelta(seconds=1)  # a log with a line this recent has no backlog
 
 
 class LogMerger(Generic[T]):
-    """`add` takes a log's lines, `next` gives those of all."""
+    """Accepts lines from each log through `add` and returns them in timestamp order through `next`."""
 
     def __init__(self) -> None:
         self._heap: list[tuple[datetime, int, str, T]] = []
         self._sequence = count()
         self._buffer_slots: dict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(MAX_BUFFERED_LINES))
-        self._buffered_counts: Counter[str] = Counter()  # lines by log
+        self._buffered_counts: Counter[str] = Counter()  # buffered lines per log
         self._open_logs: set[str] = set()
-        self._pending_logs: set[str] = set()  # logs that may still have an older line than all others
+        self._pending_logs: set[str] = set()  # logs that may still deliver the oldest line
         self._changed = asyncio.Event()
 
     def open(self, log: str) -> None:
@@ -40,7 +40,7 @@ class LogMerger(Generic[T]):
         self._changed.set()
 
     async def add(self, log: str, at: datetime, line: T) -> None:
-        """Waits while too many are ahead."""
+        """Buffer a line, waiting while this log's buffer is full."""
         await self._buffer_slots[log].acquire()
         heappush(self._heap, (at, next(self._sequence), log, line))
         self._buffered_counts[log] += 1
@@ -52,16 +52,16 @@ class LogMerger(Generic[T]):
 
     @property
     def is_finished(self) -> bool:
-        """Nothing is there, and nothing more comes."""
+        """Whether all logs are closed and the buffer is empty."""
         return not self._heap and not self._open_logs
 
     async def wait_for_change(self) -> None:
-        """Until a log has a line more, or has ended."""
+        """Wait until a log adds a line or closes."""
         self._changed.clear()
         await self._changed.wait()
 
     async def next(self) -> T:
-        """Only where there is a line."""
+        """Return the oldest line, after waiting briefly for logs that may have an older one. The buffer must not be empty."""
         try:
             async with asyncio.timeout(IDLE_LOG_TIMEOUT if self._pending_logs else None):
                 while self._pending_logs:

@@ -1,4 +1,4 @@
-"""One task's log from its first line to its last: where the way to it breaks it is read on, for its node finds another manager."""
+"""Reads a task's log and resumes after a lost connection, since the task's node reconnects to another manager."""
 
 from __future__ import annotations
 
@@ -13,26 +13,26 @@ from msgspec.structs import replace
 from common.errors import ShoalError, Unavailable
 from common.wire import LogChunk, LogRequest
 
-RECONNECT_TIMEOUT = 10.0  # seconds in which there must be another way
-RETRY_DELAY = 0.3  # seconds between tries
+RECONNECT_TIMEOUT = 10.0  # seconds
+RETRY_DELAY = 0.3  # seconds
 
-Line = tuple[datetime, int, bytes]  # as in LogChunk
+Line = tuple[datetime, int, bytes]  # same layout as in LogChunk
 OpenLogStream = Callable[[LogRequest], AsyncGenerator[LogChunk, None]]
 
 
 class TaskLogReader:
-    """`ask` begins anew with every request."""
+    """Reads one task's log across reconnects. Each call to `ask` opens a new stream."""
 
     def __init__(self, ask: OpenLogStream, options: LogRequest) -> None:
         self._open_stream = ask
         self._options = options
-        self._last_timestamp: datetime | None = None  # when the newest line was written
-        self._lines_at_timestamp = 0  # how many lines were written then
-        self._duplicates_to_skip = 0  # of these, how many come again
+        self._last_timestamp: datetime | None = None  # timestamp of the latest line
+        self._lines_at_timestamp = 0  # lines received with that timestamp
+        self._duplicates_to_skip = 0  # how many of them the new stream will repeat
 
     async def lines(self) -> AsyncGenerator[Line, None]:
-        """Raises ShoalError with what is wrong, after what could be read."""
-        lost: tuple[float, str] | None = None  # since when, and why
+        """Yield the log's lines. Raises ShoalError on failure, after yielding the lines received so far."""
+        lost: tuple[float, str] | None = None  # time and cause of the disconnect
         while True:
             try:
                 async with aclosing(self._open_stream(self._resume_request())) as chunks:
@@ -46,7 +46,7 @@ class TaskLogReader:
                 if lost is None:
                     if not self._options.follow:
                         raise
-                    lost = (time.monotonic(), error.message)  # a node that has just started may not be back yet
+                    lost = (time.monotonic(), error.message)  # a restarted node may not have reconnected yet
             if lost is None:
                 return
             if time.monotonic() - lost[0] > RECONNECT_TIMEOUT:
@@ -62,7 +62,7 @@ class TaskLogReader:
         )
 
     def _skip_duplicates(self, lines: Iterable[Line]) -> Iterator[Line]:
-        """Without those that were read on the way before."""
+        """Yield the lines that were not already received before the reconnect."""
         for line in lines:
             if self._duplicates_to_skip and line[0] == self._last_timestamp:
                 self._duplicates_to_skip -= 1

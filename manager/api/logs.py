@@ -1,4 +1,4 @@
-"""Logs of services and tasks: the tasks' own streams, merged as they arrive, in Docker's multiplexed frames."""
+"""Service, stack and task log endpoints. Task logs are merged and sent in Docker's multiplexed stream format."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class LogsApi(Endpoints):
         return await self._stream_service_logs(request, [service], belongs)
 
     async def stack_logs(self, request: web.Request) -> web.StreamResponse:
-        """Always in frames: the stack's services may have terminals or not."""
+        """Stream a stack's logs. They are always multiplexed, because only some of its services may have a TTY."""
         view, name = self._context.view, request.match_info["name"]
         services = [*view.find(Service, "stack", name)]
         if not services:
@@ -92,14 +92,14 @@ class LogsApi(Endpoints):
 
 
 class MergedTaskLogs:
-    """Lines of several tasks in order of time; with `later` also those of tasks that come meanwhile, if it wants them."""
+    """Merges the logs of several tasks in timestamp order. If `later` is given, new tasks that it accepts are added too."""
 
     def __init__(self, context: Context, options: wire.LogRequest, later: Callable[[Task], bool] | None) -> None:
         self._context = context
         self._options = options
         self._new_task_filter = later
         self._merger = LogMerger[Line]()
-        self._started_task_ids: set[str] = set()  # ids of the tasks whose logs were asked for
+        self._started_task_ids: set[str] = set()  # IDs of tasks that have a reader
 
     async def lines(self, tasks: list[Task]) -> AsyncGenerator[Line, None]:
         events = self._context.store.watch()
@@ -119,7 +119,7 @@ class MergedTaskLogs:
                         yield await self._merger.next()
                 for reader in readers:
                     reader.cancel()
-        except* GeneratorExit:  # whoever reads has gone while a line was on its way
+        except* GeneratorExit:  # the client disconnected during a yield
             pass
 
     def _start_reader(self, group: asyncio.TaskGroup, task: Task) -> asyncio.Task[None]:
@@ -182,7 +182,7 @@ def _parse_date(text: str) -> datetime | None:
 
 
 def _line_prefix(task: Task, at: datetime, timestamps: bool, details: bool) -> bytes:
-    """The time, then the labels by which the client names the line's task; each followed by a blank."""
+    """Return the line prefix: the timestamp, then the labels that identify the task, each followed by a space."""
     text = at.strftime("%Y-%m-%dT%H:%M:%S.%f000Z ") if timestamps else ""
     if details:
         labels = {"node.id": task.node_id, "service.id": task.service_id, "task.id": task.id}

@@ -1,4 +1,4 @@
-"""The cluster's networks (overlay): create, list, inspect, remove. Those of one node are its worker's."""
+"""Overlay network endpoints. Node-local networks are handled by the worker."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class NetworksApi(Endpoints):
                 raise Conflict(f"network with name {given.name} already exists", ("network", given.name))
             check_network(view, given)
             network = Network(id=id, spec=replace(given, scope="swarm"))
-            # Allocated at once where it can be, so that the creator sees its subnet.
+            # Allocate immediately if possible, so that the client sees the subnet.
             return [Put(allocation.allocate_network(view, network) or network)], None
 
         await self._context.transact(build)
@@ -89,7 +89,7 @@ class NetworksApi(Endpoints):
         return await self._commit_and_respond(build)
 
     async def prune(self, request: web.Request) -> web.Response:
-        """Remove the networks that nothing is on; the ingress network stays."""
+        """Remove unused networks, except for the ingress network."""
         filters = Filters.parse(request.query.get("filters"), PRUNE_FILTERS)
 
         def build(view: View) -> tuple[Sequence[Change], list[str]]:
@@ -100,7 +100,7 @@ class NetworksApi(Endpoints):
 
 
 def _resolve_collision(view: View, id: str) -> tuple[Sequence[Change], bool]:
-    """A network that was made at the same moment, through any manager, may have been given the same: the later one takes another."""
+    """Reallocate a network that collides with one created concurrently on any manager. The later network yields."""
     network = view.get(Network, id)
     if network is None or not allocation.has_subnet_collision(view, network):
         return (), False
@@ -109,7 +109,7 @@ def _resolve_collision(view: View, id: str) -> tuple[Sequence[Change], bool]:
 
 
 def inspect_network(network: Network) -> NetworkInspect:
-    """A network in the shape of GET /networks/{id}."""
+    """Return a network in the format of GET /networks/{id}."""
     spec = network.spec
     options = dict(spec.options)
     if network.vni:
@@ -146,7 +146,7 @@ def _has_containers(view: View, network: Network) -> bool:
 
 
 def _peer_nodes(view: View, network: Network) -> list[PeerInfo]:
-    """The nodes that have containers, or an address of their own, on the network."""
+    """Return the nodes that have containers or a node address on the network."""
     tasks = (task.node_id for task in view.find(Task, "network", network.id) if not task.status.state.terminal)
     guests = (node.id for node in view.find(Node, "network", network.id))
     nodes = (view.get(Node, id) for id in dict.fromkeys((*tasks, *guests)))
@@ -154,7 +154,7 @@ def _peer_nodes(view: View, network: Network) -> list[PeerInfo]:
 
 
 def _services_json(view: View, network: Network) -> dict[str, Any]:
-    """By service name, with their tasks, in the shapes of `docker network inspect --verbose`."""
+    """Return the network's services and their tasks by service name, as in `docker network inspect --verbose`."""
     found = (
         endpoints.build_endpoint(view, endpoints.endpoint_id(s.id, network.id))
         for s in view.find(Service, "network", network.id)

@@ -1,4 +1,4 @@
-"""Nodes: list, inspect, change role, availability and labels, remove; and what this node asks of the group of managers."""
+"""Node endpoints, plus the internal endpoints through which the local node changes manager membership."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from manager.validation.names import check_labels
 from manager.validation.releases import check_new_manager
 
 DEMOTE_SELF_PATH = "/shoal/v1/members/farewell"
-REMOVE_LOST_MANAGERS_PATH = "/shoal/v1/members/forced"  # not below a path that clients reach
+REMOVE_LOST_MANAGERS_PATH = "/shoal/v1/members/forced"  # outside the paths exposed to clients
 DEMOTION_TIMEOUT = 10.0  # seconds
 FILTERS = ("id", "label", "node.label", "membership", "name", "role")
 
@@ -59,7 +59,7 @@ class NodesApi(Endpoints):
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             node = self._find_node(view, request)
-            # What nodes tell of themselves comes at any moment, and is in no user's way.
+            # Nodes report status at any time, so only a spec change counts as a conflict.
             if not node.respecified_at < seen <= node.version.index:
                 raise VersionConflict("update out of sequence", ("node", node.id))
             if node.spec.role == "manager" and spec.role == "worker":
@@ -90,9 +90,9 @@ class NodesApi(Endpoints):
         return await self._commit_and_respond(build, 200)
 
     async def _wait_for_demotion(self, request: web.Request) -> None:
-        """A node that was demoted a moment ago is still a member of the managers' group."""
+        """Wait until a recently demoted node has left the manager group."""
         events = self._context.store.watch()
-        with suppress(TimeoutError, NotFound):  # this manager may be behind: then it is looked up again
+        with suppress(TimeoutError, NotFound):  # this manager may lag; the caller repeats the lookup
             async with asyncio.timeout(DEMOTION_TIMEOUT):
                 while (
                     node := self._find_node(self._context.view, request)
@@ -100,8 +100,10 @@ class NodesApi(Endpoints):
                     await anext(events)
 
     async def demote_self(self, _: web.Request) -> web.Response:
-        """This node is about to leave: the others let it go from now on, of which only they hear. Refused where they could
-        not go on."""
+        """Demote the local node before it leaves the cluster. Refuse if the other managers would lose quorum.
+
+        The others then remove it from the group; this manager may never see that commit.
+        """
         id = self._context.node_id
 
         def build(view: View) -> tuple[Sequence[Change], None]:
@@ -114,11 +116,11 @@ class NodesApi(Endpoints):
         return await self._commit_and_respond(build)
 
     async def remove_lost_managers(self, _: web.Request) -> web.Response:
-        """The quorum was lost for good: what the lost managers were is over, so that none of them comes back as one."""
+        """Remove all other managers after a permanent loss of quorum, so that they cannot rejoin as managers."""
         id = self._context.node_id
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            # The group's new leader may have noted already that it knows no others.
+            # The new leader may already have recorded that the group has no other members.
             lost = [node for node in view.all(Node) if node.id != id and removal.effective_role(node) == "manager"]
             return removal.node_removal_changes(view, *lost), None
 
@@ -138,7 +140,7 @@ def _check_node_spec(spec: NodeSpec) -> None:
 
 
 def check_demotion(view: View, node: Node) -> None:
-    """Raises where the managers that would be left could not decide anything."""
+    """Raise an error if this is the last manager or the remaining managers would have no quorum."""
     others = [other for other in view.all(Node) if other.spec.role == "manager" and other.id != node.id]
     if not others:
         raise InvalidArgument("attempting to demote the last manager of the swarm")

@@ -1,5 +1,4 @@
-"""What a user should know of a task beside what its node says: when it is tried again, what it waits for, and which port of its service
-is not to be had there."""
+"""Builds the status message of a task: its error, its next retry, what it is waiting for, or a port conflict on its node."""
 
 from __future__ import annotations
 
@@ -14,13 +13,13 @@ from manager.store.base import View
 
 
 def start_wait_reason(view: View, service_id: str, version: Version) -> str:
-    """What tasks of that version wait for before they may run."""
+    """Return what tasks of this spec version are waiting for before they can start, or ""."""
     service = view.get(Service, service_id)
     return describe_service_wait(view, service) if service and version == service.spec_version else ""
 
 
 def task_status_message(view: View, task: Task, waits: Callable[..., str] = start_wait_reason) -> str:
-    """The error that its node reports, or else the most important one of these. `waits`: cached by those who ask for many tasks."""
+    """Return the error reported by the node, or else the most relevant message. Pass a cached `waits` when handling many tasks."""
     needed = waits(view, task.service_id, task.spec_version) if is_held(task) else ""
     return (
         task.status.err
@@ -32,7 +31,7 @@ def task_status_message(view: View, task: Task, waits: Callable[..., str] = star
 
 
 def _retry_message(view: View, task: Task) -> str:
-    """When a held task runs, and what ended the one before it; "" for others."""
+    """Describe the previous failure and the retry time of a task in restart backoff, or return ""."""
     service = view.get(Service, task.service_id) if is_held(task) and task.tries else None
     if service is None or (at := restart_due_at(service, task, view.now)) is None:
         return ""
@@ -41,14 +40,14 @@ def _retry_message(view: View, task: Task) -> str:
 
 
 def _stop_wait_message(view: View, task: Task) -> str:
-    """What an old task, or one on a drained node, waits for before it goes."""
+    """Describe what an outdated task, or one on a drained node, is waiting for before it stops."""
     service = view.get(Service, task.service_id) if task.status.state is TaskState.RUNNING else None
     other = find_disruption_blocker(view, service, task) if service else None
     return describe_peer_wait(view, service, other) if service and other else ""
 
 
 def _port_conflict_message(view: View, task: Task) -> str:
-    """That the running task's node does not lead to its service, because another program has the port; "" elsewhere."""
+    """Describe the service's ingress ports that another process holds on a running task's node, or return ""."""
     node = view.get(Node, task.node_id) if task.status.state is TaskState.RUNNING else None
     if node is None or not node.description.taken_ports:
         return ""

@@ -1,4 +1,4 @@
-"""What becomes of services that users with the role deploy make, and of what these left in them when an admin changes them."""
+"""Adjusts the specs of services owned by users with the deploy role, both when they submit one and when an admin updates it."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from manager.validation.confinement import confinement_violation
 
 
 class SpecWithNetwork(NamedTuple):
-    """`view` has the network already that `changes` make."""
+    """A spec and the `changes` that create its network. `view` already includes that network."""
 
     view: View
     spec: ServiceSpec
@@ -27,8 +27,11 @@ class SpecWithNetwork(NamedTuple):
 
 
 def with_default_network(view: View, spec: ServiceSpec, before: ServiceSpec | None = None) -> SpecWithNetwork:
-    """Tasks without a network are on their node's bridge, beside the containers of everybody there. Those of a user of stacks get their
-    stack's own instead, unless an admin put them there."""
+    """Attach a deploy user's service to its stack's default network if the spec names none.
+
+    Otherwise its tasks would share the node's bridge with other users' containers. A service that an admin created without a
+    network is left unchanged.
+    """
     asker, stack = caller.current(), spec.labels.get(STACK_LABEL, "")
     named = spec.task_template.networks or spec.networks
     as_before = before is not None and not before.task_template.networks
@@ -47,8 +50,11 @@ def with_default_network(view: View, spec: ServiceSpec, before: ServiceSpec | No
 
 
 def merge_client_spec(view: View, before: ServiceSpec, given: ServiceSpec, agent: str) -> ServiceSpec:
-    """`given` with what Docker's clients leave out. What a user of stacks set of it does not stay with more rights than he could give:
-    whoever gives them does not see it."""
+    """Return `given` with the extension fields that Docker clients drop restored.
+
+    Fields set by a deploy user are not restored if the update grants privileges that this user lacks, because the admin making
+    the update cannot see those fields.
+    """
     found = restore_extension_fields(before, given, agent)
     stack = before.labels.get(STACK_LABEL, "")
     hidden = found != given and before.confined and caller.current().role != DEPLOY

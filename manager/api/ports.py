@@ -1,4 +1,4 @@
-"""What listens on this node's machine already. A node tells of that itself only once a service has the port."""
+"""Finds the ports that are in use on the local host. A node reports a conflict only after a service has published the port."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from common import caller, heldports
 from common.caller import DEPLOY
 from manager.state.ports import UNKNOWN_HOLDER
 
-REDACTED_PORT_OWNER = "container of somebody else"  # to users of stacks
-_TCP_LISTEN = "0A"  # a socket's state, as the kernel writes it
+REDACTED_PORT_OWNER = "container of somebody else"  # shown to deploy users instead of the container's name
+_TCP_LISTEN = "0A"  # TCP_LISTEN in /proc/net/tcp
 _PROC_NET_DIR = Path("/proc/self/net")
 
 
 async def local_port_owners(request: web.Request) -> dict[str, str]:
-    """Who has which port, "8080/tcp": other programs, containers and the registry."""
+    """Map each port in use ("8080/tcp") to its owner: a process, a container or the registry."""
     programs = await asyncio.to_thread(lambda: [*listening_tcp_ports(_PROC_NET_DIR)])
     told = heldports.parse_used_ports(request.headers)
     if caller.current().role == DEPLOY:
@@ -27,7 +27,7 @@ async def local_port_owners(request: web.Request) -> dict[str, str]:
 
 
 def listening_tcp_ports(tables: Path) -> Iterator[str]:
-    """UDP is left out: the table does not tell a program's sockets from those that hold ports for services."""
+    """Yield the listening TCP ports. UDP is omitted because its table does not distinguish sockets that reserve service ports."""
     for name in ("tcp", "tcp6"):
         table = tables / name
         for line in table.read_text().splitlines()[1:] if table.exists() else ():

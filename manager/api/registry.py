@@ -1,6 +1,6 @@
-"""What nodes' registries ask of the cluster's state (common/registry.py); the answers are manager/registry's.
+"""Serves the cluster registry's metadata to the nodes. The protocol is in common/registry.py and the logic in manager/registry.
 
-Reads are no older than what any manager acknowledged, as long as a quorum answers soon: what was pushed before is served after.
+Reads are linearizable as long as a quorum responds in time, so an image can be pulled as soon as it has been pushed.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from manager.state.seen import view_for_caller
 from manager.store.base import Change, Put, View
 
 Q = TypeVar("Q", bound=registry.Message)
-READ_BARRIER_TIMEOUT = 2.0  # seconds that a read waits for the other managers
+READ_BARRIER_TIMEOUT = 2.0  # seconds
 MAX_BLOB_REPLICAS = 7
 
 
@@ -125,7 +125,7 @@ def _configure_registry(view: View, given: registry.ConfigureRequest) -> tuple[S
 
 
 def _disk_usage(view: View) -> registry.RegistryUsage:
-    """What the registry takes, by repository and by node."""
+    """Return the registry's disk usage by repository and by node."""
     contents = [*view.all(RegistryContent)]
     idle = {blob.content: blob.size for blob in view.all(RegistryBlob) if collecting.is_unreferenced(view, blob)}
     return registry.RegistryUsage(

@@ -1,4 +1,4 @@
-"""All endpoints of a manager."""
+"""Collects the manager's HTTP routes."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from manager.api.whereabouts import LocateApi
 
 
 def routes(context: Context) -> list[web.RouteDef]:
-    """For this node, by the UNIX socket."""
+    """Return the routes served to the local node on the UNIX socket."""
     parts = (
         SwarmApi,
         NodesApi,
@@ -77,6 +77,6 @@ def routes(context: Context) -> list[web.RouteDef]:
 
 
 def peer_routes(context: Context) -> list[web.RouteDef]:
-    """For other nodes, by the TLS port."""
+    """Return the routes served to other nodes on the TLS port."""
     parts = (AttachmentsApi, RegistryApi, NetworkDoctorApi, DoctorApi, VolumeReferencesApi)
     return [route for part in parts for route in part(context).routes()]

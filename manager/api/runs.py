@@ -1,4 +1,4 @@
-"""Jobs run when somebody says so, beside their schedules. Docker's API has no place for that."""
+"""Endpoint that runs a job on demand, independently of its schedule. This is an extension to the Docker API."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from manager.validation.releases import check_managers_support
 
 
 class RunRequest(Spec, frozen=True, kw_only=True):
-    """`args`: instead of the job's own; None keeps these."""
+    """A request to run a job. `args` overrides the job's arguments unless it is None."""
 
     args: list[str] | None = None
 
@@ -29,7 +29,7 @@ class JobRunsApi(Endpoints):
         return [web.post("/shoal/v1/cluster/services/{id}/run", self.run)]
 
     async def run(self, request: web.Request) -> web.Response:
-        """Does not wait for the run. Answers with its number."""
+        """Start a run and return its number without waiting for it."""
         given = await http.read_json(request, RunRequest)
 
         def build(view: View) -> tuple[Sequence[Change], int]:

@@ -1,5 +1,7 @@
-"""The manager's two HTTP servers: on its UNIX socket for this node's daemon, and on the TLS port for the cluster's other nodes. Who may do
-what there is manager/ca/guard.py's work, what an endpoint does its own module's."""
+"""The manager's two HTTP servers: a UNIX socket for the local daemon and a TLS port for other nodes.
+
+manager/ca/guard.py authorizes requests on the TLS port.
+"""
 
 from __future__ import annotations
 
@@ -24,13 +26,13 @@ from manager.ca.guard import PeerAuthorizer
 from manager.state import audit
 from manager.store.base import Store
 
-_LOCAL_API_PREFIX = "/shoal/v1/"  # what this node's own daemon asks needs no quorum
+_LOCAL_API_PREFIX = "/shoal/v1/"  # requests from the local daemon need no quorum
 _GUARD: web.AppKey[PeerAuthorizer] = web.AppKey("guard", PeerAuthorizer)
 log = structlog.get_logger()
 
 
 def create_local_app(routes: Iterable[web.RouteDef], store: Store) -> web.Application:
-    """What is read through it is no older than what any manager acknowledged before."""
+    """Build the application for the UNIX socket. GET requests outside /shoal/v1/ are linearizable."""
 
     @web.middleware
     async def read_barrier(request: web.Request, handler: http.Handler) -> web.StreamResponse:
@@ -47,7 +49,10 @@ def create_local_app(routes: Iterable[web.RouteDef], store: Store) -> web.Applic
 
 @web.middleware
 async def authorize_caller(request: web.Request, handler: http.Handler) -> web.StreamResponse:
-    """Raises Forbidden where a user may not ask for this. What his node asks in his name is not his to ask, and open to it."""
+    """Identify the caller and start an audit record. For forwarded user requests, check permissions and redact the response.
+
+    Requests that the node itself makes on a user's behalf are not restricted. Raises Forbidden.
+    """
     asker = caller.caller_from_headers(request.headers)
     caller.set_caller(asker)
     audit.set_audit_action(f"{request.method} {request.path}")
@@ -61,7 +66,7 @@ async def authorize_caller(request: web.Request, handler: http.Handler) -> web.S
 
 @asynccontextmanager
 async def serve(app: web.Application, path: Path) -> AsyncIterator[None]:
-    """Listen on the UNIX socket `path`, for this user alone, while the context is open."""
+    """Serve `app` on the UNIX socket `path`, accessible only to the current user, while the context is open."""
     runner = http.create_runner(app, handler_cancellation=True)
     await runner.setup()
     try:
@@ -74,7 +79,7 @@ async def serve(app: web.Application, path: Path) -> AsyncIterator[None]:
 
 
 def create_peer_app(routes: Iterable[web.RouteDef], context: Context, cluster_id: str) -> web.Application:
-    """The port's application: `routes` and those for certificates, for who may use them."""
+    """Build the application for the TLS port: `routes` and the CA endpoints, behind the authorization guard."""
     app = http.create_application()
     app[_GUARD] = guard = PeerAuthorizer(context.store, cluster_id)
     app.middlewares.insert(0, close_after_response)
@@ -85,9 +90,9 @@ def create_peer_app(routes: Iterable[web.RouteDef], context: Context, cluster_id
 
 @asynccontextmanager
 async def serve_peers(app: web.Application, listen: str, tls: Tls) -> AsyncIterator[None]:
-    """Listen on `listen` (host:port) while the context is open. Raises Unavailable where that cannot be.
+    """Serve `app` on `listen` (host:port) while the context is open. Raises Unavailable if the address cannot be bound.
 
-    A guard that fails ends the context's block, as a TaskGroup does.
+    If the guard's task fails, the body of the context is canceled, as in a TaskGroup.
     """
     host, _, port = listen.rpartition(":")
     runner = http.create_runner(app, handler_cancellation=True)

@@ -1,4 +1,4 @@
-"""What an update of a service would change, for who wants to know before: by the same rules as the plan of a stack."""
+"""Previews a service update, using the same rules as a stack plan."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class ServicePlanApi(Endpoints):
         return [web.post("/shoal/v1/cluster/services/{id}/plan", self.plan)]
 
     async def plan(self, request: web.Request) -> web.Response:
-        """Takes what an update takes, and changes nothing."""
+        """Accept the same request as an update and return its plan without applying it."""
         given, back = await http.read_json(request, ServiceSpec), bool(request.query.get("rollback"))
 
         def build(view: View) -> tuple[Sequence[Change], Plan]:

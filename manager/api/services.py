@@ -1,4 +1,4 @@
-"""Services: create, list, inspect, update, roll back, remove. Running them is the loops' work."""
+"""Service endpoints. They change the desired state, and the control loops run the tasks."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ class ServicesApi(Endpoints):
 
         events = self._context.store.watch()
         id = await self._context.transact(build)
-        while self._context.view.get(Service, id) is not None:  # it is large: the reaper goes on
+        while self._context.view.get(Service, id) is not None:  # the reaper removes large services in batches
             await anext(events)
         return http.empty_response(200)
 
@@ -129,7 +129,7 @@ async def _spec_warnings(context: Context, request: web.Request, spec: ServiceSp
 
 
 async def _port_conflict_warnings(context: Context, request: web.Request, spec: ServiceSpec) -> list[str]:
-    """Warnings about published ports that are no service's yet, and that something else has on this node."""
+    """Return warnings about newly published ports that are already in use on this node."""
     ports, view = (spec.endpoint_spec or EndpointSpec()).ports, context.store.view()
     node = view.get(Node, context.node_id)
     found = find_port_conflicts(view, ports, await local_port_owners(request)) if node and ports else ()
@@ -141,8 +141,8 @@ def roll_back_service(view: View, service: Service) -> Service:
         raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
     status = UpdateStatus(state="rollback_started", started_at=view.now, message="manually requested rollback")
     back = advance_job_iteration(view, service, apply_service_spec(service, spec))
-    back = replace(back, cleared=current_generation(back))  # whoever goes back does not wait for others
-    previous = None if service.trial else service.spec  # nobody approved that one
+    back = replace(back, cleared=current_generation(back))  # a rollback does not wait for dependencies
+    previous = None if service.trial else service.spec  # a canary spec was never approved
     return replace(back, previous_spec=previous, update_status=None if is_job(service) else status)
 
 
@@ -172,7 +172,7 @@ def _list_entry_json(view: View, service: Service, *, status: bool) -> dict[str,
 
 
 def _explanation_json(view: View, service: Service) -> dict[str, str]:
-    """What the cluster does for it beside its spec, for people."""
+    """Return human-readable notes on how the service is rebalanced and which registry credentials it uses."""
     why = unmovable_reason(service)
     return {
         "Rebalancing": f"tasks stay: {why}" if why else "tasks may move",
@@ -181,7 +181,7 @@ def _explanation_json(view: View, service: Service) -> dict[str, str]:
 
 
 def _task_counts(view: View, service: Service, now: ServiceHealth) -> dict[str, int]:
-    """As Docker counts: what still stops runs, and what is done is wanted."""
+    """Count tasks as Docker does: stopping tasks count as running, and completed tasks are not subtracted from a configured count."""
     number, tasks = (
         0 if service.stopped else desired_replicas(service.spec.mode),
         view.find(Task, "service", service.id),

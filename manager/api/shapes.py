@@ -1,4 +1,4 @@
-"""How the cluster's objects look in answers: Docker's JSON, built from the model."""
+"""Converts model objects to the JSON of Docker API responses."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ def to_json(value: Any) -> Json:
 
 
 def object_json(object: Any) -> Json:
-    """An object that is shown as it is, with the fields that clients expect even when empty."""
+    """Serialize an object unchanged, adding the fields that clients expect even when empty."""
     raw = to_json(object)
     raw.setdefault("Spec", {}).setdefault("Labels", {})
     return raw
 
 
 def service_json(object: Service, *, defaults: bool = False, waits: str = "", urls: Sequence[str] = ()) -> Json:
-    """`waits`: what its update waits for. `urls`: where people reach it."""
+    """Serialize a service. `waits` is what its update is waiting for, and `urls` are the URLs of its routes."""
     raw = to_json(replace(object, **{name: getattr(EMPTY_SERVICE, name) for name in _INTERNAL_SERVICE_FIELDS}))
     if waits and "UpdateStatus" in raw:
         raw["UpdateStatus"]["Message"] = waits
@@ -84,13 +84,12 @@ def task_spec_json(spec: TaskSpec, *, defaults: bool = False) -> Json:
     return raw
 
 
-_PLACEHOLDER_TASK_SPEC = TaskSpec(
-    container_spec=ContainerSpec()
-)  # of a task whose service is gone: clients expect a container's
+# for tasks of a deleted service: clients expect a ContainerSpec
+_PLACEHOLDER_TASK_SPEC = TaskSpec(container_spec=ContainerSpec())
 
 
 def task_json(view: View, object: Task) -> Json:
-    """A task with its spec and its networks, as GET /tasks/{id} gives it."""
+    """Serialize a task with its spec and networks, as in GET /tasks/{id}."""
     full = resolve_task(view, object)
     attachments = [_attachment_json(view, attachment) for attachment in full.networks_attachments]
     raw = to_json(
@@ -108,7 +107,7 @@ def task_json(view: View, object: Task) -> Json:
     raw.pop("SpecVersion", None)
     raw["Spec"] = task_spec_json(full.spec or _PLACEHOLDER_TASK_SPEC)
     if object.job_iteration is not None and object.slot:
-        raw["Slot"] = object.slot - 1  # clients count a job's slots from 0
+        raw["Slot"] = object.slot - 1  # clients number a job's slots from 0
     raw.setdefault("Labels", {})
     raw["DesiredState"] = object.desired_state.value
     raw["Status"] = _task_status_json(view, object)
@@ -120,7 +119,7 @@ def task_json(view: View, object: Task) -> Json:
 
 
 def node_json(object: Node, trouble: str = "") -> Json:
-    """`trouble`: what a user should know of it beside its state."""
+    """Serialize a node. `trouble` is appended to its status message."""
     inner = {"instance": "", "manages": False, "demoted_at": EPOCH, "certified_until": EPOCH, "respecified_at": 0}
     raw = to_json(replace(object, guests=[], attachments=[], **inner))
     raw["Spec"] = to_json(object.spec)
@@ -162,7 +161,7 @@ def _attachment_json(view: View, attachment: Any) -> Json:
 
 
 def swarm_network_json(network: Network) -> Json:
-    """A network inside a task: Swarm's shape, not that of GET /networks."""
+    """Serialize a network in the Swarm format used inside tasks, which differs from GET /networks."""
     spec: Json = {"Name": network.spec.name, "Labels": network.spec.labels, "Scope": "swarm"}
     spec["DriverConfiguration"] = {"Name": network.spec.driver}
     for name in ("internal", "attachable", "ingress"):
@@ -198,7 +197,7 @@ def _endpoint_json(raw: Json, object: Service) -> Json:
 
 
 def _set_port_defaults(raw: Json) -> None:
-    """Ports show their defaults: clients read them without asking."""
+    """Fill in the default protocol and publish mode, which clients assume are present."""
     for port in raw.get("Ports", ()):
         port.setdefault("Protocol", "tcp")
         port.setdefault("PublishMode", "ingress")

@@ -1,4 +1,4 @@
-"""People who sign in by the settings' provider, and sessions as long as they are used: the provider is asked again who may stay."""
+"""OIDC sign-in. Sessions are refreshed with the provider while in use, so that changes to a user's access take effect."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ from manager.state import credentials
 from manager.store.base import Change, Put, View
 from manager.validation.releases import check_managers_support
 
-MAX_CONCURRENT_REQUESTS = 8  # people whom the provider is asked about
-CERTIFICATE_LIFETIME = timedelta(days=30)  # of a certificate: within it, the session goes on as long as it is used
+MAX_CONCURRENT_REQUESTS = 8  # concurrent requests to the provider
+CERTIFICATE_LIFETIME = timedelta(days=30)  # within this time, a session lasts as long as it is used
 _USERNAME_PATTERN = re.compile(r"[a-z0-9][a-z0-9_.@+-]{0,99}")
 log = structlog.get_logger()
 
@@ -94,7 +94,7 @@ class OidcApi:
         return made, users.SignInResponse(user.spec.name, token, certificate)
 
     def _resolve_user(self, view: View, person: OidcIdentity, id: str) -> User:
-        """As he is once he has signed in; `id` is for one who was never here. Raises Forbidden, Conflict."""
+        """Return the user record as it should be after sign-in. `id` is used for a first-time user. Raises Forbidden, Conflict."""
         assert self._provider is not None
         rights = role_for_groups(self._group_grants, person.groups)
         if rights is None:
@@ -117,10 +117,13 @@ class OidcApi:
     def _seal_refresh_token(self, user: User, person: OidcIdentity) -> bytes:
         return self._context.vault.seal(user.id, person.refresh.encode()) if person.refresh else b""
 
-    # -- while it is used
+    # -- session refresh
 
     async def record_use(self, request: web.Request) -> web.Response:
-        """That users have shown these. Whoever writes that down asks the provider: no other manager does for the same use."""
+        """Record that credentials were used, and refresh their sessions.
+
+        Only the manager that commits the use contacts the provider, so each use causes one refresh.
+        """
         used = await http.read_json(request, users.CredentialUseReport)
 
         def build(view: View) -> tuple[Sequence[Change], list[tuple[User, Token]]]:
@@ -141,7 +144,7 @@ class OidcApi:
         return http.empty_response()
 
     async def _refresh_session(self, user: User, session: Token) -> None:
-        """What the provider says of a user now counts for all that he has open."""
+        """Refresh a session with the provider. The resulting role applies to all of the user's sessions."""
         if self._provider is None or user.issuer != self._provider.issuer:
             return
         try:
@@ -161,7 +164,7 @@ class OidcApi:
             log.warning("a user's session is not renewed", user=user.spec.name, reason=error.message)
 
     def _extend_session(self, view: View, id: str, digest: bytes, person: OidcIdentity) -> list[Change]:
-        """Raises Forbidden where the user has no role any more."""
+        """Return the changes that extend a session and update the user's role. Raises Forbidden if the user no longer has a role."""
         if view.get(User, id) is None:
             return []
         user, until = self._resolve_user(view, person, id), datetime.now(UTC) + credentials.SESSION_LIFETIME
@@ -171,7 +174,7 @@ class OidcApi:
 
 
 def _revoke_sessions(view: View, id: str, digest: bytes, everything: bool) -> list[Change]:
-    """`everything`: of a user who has no role any more."""
+    """Return the changes that revoke a session, or all of the user's sessions (`everything`) if the user no longer has a role."""
     user = view.get(User, id)
     if user is None:
         return []

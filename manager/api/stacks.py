@@ -1,4 +1,4 @@
-"""Stacks: deployed in one transaction or not at all, planned, rolled back and taken down. Docker's API has no place for them."""
+"""Endpoints that deploy, plan, roll back and remove stacks. A deploy is atomic. This is an extension to the Docker API."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from manager.validation import confinement
 from manager.validation.releases import check_managers_support
 
 PATH = "/shoal/v1/cluster/stacks"
-MAX_VOLUME_RETRIES = 4  # of a node's life
+MAX_VOLUME_RETRIES = 4  # one per node heartbeat
 
 
 class StacksApi(Endpoints):
@@ -47,7 +47,7 @@ class StacksApi(Endpoints):
         ]
 
     async def list(self, request: web.Request) -> web.Response:
-        """Those of `docker stack deploy` too: they have no revision."""
+        """List all stacks, including those created by `docker stack deploy`, which have no revision."""
         view = self._context.view
         counts = view.sizes(Service, "stack")
         known = {stack.spec.name: stack for stack in view.all(Stack)}
@@ -56,7 +56,7 @@ class StacksApi(Endpoints):
         )
 
     async def inspect(self, request: web.Request) -> web.Response:
-        """With all revisions that are kept, but not with what their secrets and configs held."""
+        """Return a stack with its retained revisions, excluding the contents of secrets and configs."""
         view, name = self._context.view, request.match_info["name"]
         stack, services = find_stack(view, name), len(view.find(Service, "stack", name))
         if stack is None and not services:
@@ -74,7 +74,7 @@ class StacksApi(Endpoints):
         return await self._plan_or_apply(request, lambda view: plan_deploy(view, prepared, self._context.vault))
 
     async def roll_back(self, request: web.Request) -> web.Response:
-        """To revision `to`, or to the one before the present one."""
+        """Roll back to revision `to`, by default the previous one."""
         name, to, by = (
             request.match_info["name"],
             http.query_int(request, "to"),
@@ -94,14 +94,14 @@ class StacksApi(Endpoints):
         return await self._plan_or_apply(request, build)
 
     async def remove(self, request: web.Request) -> web.Response:
-        """With `volumes`, also those on the nodes."""
+        """Remove a stack. With `volumes`, also remove its volumes from the nodes."""
         name, volumes = request.match_info["name"], http.query_bool(request, "volumes")
         confinement.check_stack_access(name, caller.current())
         steps = await self._context.transact(lambda view: plan_stack_removal(view, name, volumes=volumes))
         return http.json_response({"Steps": steps})
 
     async def enable_gitops(self, request: web.Request) -> web.Response:
-        """From now on the leader deploys what the repository says."""
+        """Enable GitOps sync: the leader deploys the stack from the repository."""
         name, wanted = (
             check_stack_name(request.match_info["name"]),
             validate_gitops_settings(await http.read_json(request, GitOpsSource)),
@@ -115,12 +115,12 @@ class StacksApi(Endpoints):
         return await self._commit_and_respond(build)
 
     async def disable_gitops(self, request: web.Request) -> web.Response:
-        """What was deployed stays."""
+        """Disable GitOps sync and leave the stack running."""
         name = request.match_info["name"]
         return await self._commit_and_respond(lambda view: (disable_sync(view, name), None))
 
     async def _plan_or_apply(self, request: web.Request, build: Callable[[View], PlannedDeploy]) -> web.Response:
-        """The plan, carried out unless the request is a `dry-run`."""
+        """Respond with the deploy's plan, and apply it unless the request is a `dry-run`."""
         dry, taken = http.query_bool(request, "dry-run"), await local_port_owners(request)
 
         def build_changes(view: View) -> tuple[Sequence[Change], Plan]:
@@ -135,7 +135,7 @@ class StacksApi(Endpoints):
             return http.json_response({"message": refused.message, "Faults": faults}, refused.status)
 
     async def _commit_with_retries(self, changes: Callable[[View], tuple[Sequence[Change], Plan]]) -> Plan:
-        """Managers hear of a volume that has just come or gone with its node's next signs of life."""
+        """Commit a deploy, retrying on volume mismatches: a node reports a new or removed volume only with its next heartbeats."""
         for _ in range(MAX_VOLUME_RETRIES):
             try:
                 return await self._context.transact(changes)
@@ -147,7 +147,7 @@ class StacksApi(Endpoints):
 
 
 def _revision_author(said: str) -> str:
-    """USER@ADDRESS of who came over the network, as the audit has it; on a node itself, where all are root, what the client says."""
+    """Return USER@ADDRESS for a remote caller, as in the audit log. Local callers are all root, so use the name that the client sent."""
     asker = caller.current()
     return f"{asker.name}@{asker.address}" if asker.address else said
 

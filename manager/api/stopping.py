@@ -1,4 +1,4 @@
-"""Services are stopped and started: their specs stay as they are. Docker's API has no place for that."""
+"""Endpoints that stop and start services without changing their specs. This is an extension to the Docker API."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ PATH = "/shoal/v1/cluster/services/{id}"
 
 
 class StartStopApi(Endpoints):
-    """Neither waits for the tasks."""
+    """Stops and starts services without waiting for their tasks."""
 
     def routes(self) -> list[web.RouteDef]:
         return [web.post(f"{PATH}/stop", self.stop), web.post(f"{PATH}/start", self.start)]

@@ -1,6 +1,7 @@
-"""The cluster itself: inspect, init, leave, update, keys, and what `docker info` says of it.
+"""Swarm endpoints: inspect, init, leave, update, key rotation, and the Swarm section of `docker info`.
 
-A cluster of one exists from the first start; `init` takes it over once, `leave --force` begins anew.
+An implicit single-node cluster exists from the first start. `init` converts it to a regular cluster, and `leave --force` resets
+it.
 """
 
 from __future__ import annotations
@@ -96,12 +97,12 @@ class SwarmApi(Endpoints):
         return http.json_response(_cluster_json(cluster) | opened)
 
     async def init(self, request: web.Request) -> web.Response:
-        """Answers the node's id or, where it sends its request for a certificate with it, its certificate."""
+        """Initialize the cluster. Respond with the node ID, or with the node's certificate if the request includes a CSR."""
         given = await http.read_json(request, InitRequest)
         check_init_request(given)
         context = self._context
         present = _require_cluster(context.view)
-        if not present.implicit and not given.csr:  # its own daemon asks again where it died before it had the answer
+        if not present.implicit and not given.csr:  # the local daemon retries if it crashed before the response
             raise Unavailable(
                 'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.'
             )
@@ -122,7 +123,7 @@ class SwarmApi(Endpoints):
         return http.json_response(certificate_response(context, cluster, own, certificate))
 
     async def leave(self, _: web.Request) -> web.Response:
-        """A cluster of one that nobody has made begins anew."""
+        """Erase the cluster state and start over as an implicit single-node cluster."""
         node_id = self._context.node_id
 
         def build(view: View) -> tuple[Sequence[Change], None]:
@@ -140,11 +141,11 @@ class SwarmApi(Endpoints):
         check_cluster_spec(spec)
         rotated = [role for role in JOIN_ROLES if http.query_bool(request, f"rotate{role.capitalize()}Token")]
 
-        await self._context.store.barrier()  # the view is at least of the version that the user has seen
+        await self._context.store.barrier()  # catch up with the version that the user has seen
         cluster = _cluster_at_version(self._context.view, seen)
         changed = apply_cluster_spec(cluster, spec, self._context.vault)
         if rotated:
-            issuing_root(cluster)  # or there is nothing to join
+            issuing_root(cluster)  # without a root CA, there is no cluster to join
             changed = replace(
                 changed, join_secrets=rotate_join_secrets(changed.join_secrets, self._context.vault, *rotated)
             )
@@ -168,7 +169,7 @@ class SwarmApi(Endpoints):
         )
 
     async def info(self, _: web.Request) -> web.Response:
-        """What a manager adds to the Swarm part of GET /info."""
+        """Return the manager's part of the Swarm section of GET /info."""
         view = self._context.view
         cluster = next(iter(view.all(Cluster)), None)
         if cluster is None or view.get(Node, self._context.node_id) is None:
@@ -200,7 +201,7 @@ def _require_cluster(view: View) -> Cluster:
 
 
 def _cluster_at_version(view: View, version: int) -> Cluster:
-    """The cluster where it is still what its user saw. Raises VersionConflict."""
+    """Return the cluster if it is still at `version`. Raises VersionConflict."""
     cluster = _require_cluster(view)
     if cluster.version.index != version:
         raise VersionConflict("update out of sequence", ("swarm", cluster.id))
@@ -242,7 +243,7 @@ def _cluster_json(cluster: Cluster) -> dict[str, Any]:
 
 
 def _outermost_pools(pools: Sequence[str]) -> list[str]:
-    """Without those that are parts of others: they say where the first networks of a daemon beside others lie."""
+    """Drop pools nested in other pools. They only select where a daemon that shares its host allocates its first networks."""
     networks = {pool: ip_network(pool) for pool in pools}
     return [
         pool
@@ -255,11 +256,12 @@ def _outermost_pools(pools: Sequence[str]) -> list[str]:
 
 
 def _start_key_rotation(cluster: Cluster, vault: Vault, view: View) -> Cluster:
-    """On the way to another key of the cluster. Raises Conflict, Unavailable.
+    """Start rotating the cluster key. Raises Conflict, Unavailable.
 
-    The key is in this process alone until managers' nodes have kept it. Where it went with the process, another one takes its place.
+    The new key exists only in this process until the managers' nodes have stored it. If it was lost with the process, a new
+    rotation replaces it.
     """
-    issuing_root(cluster)  # or no other manager has ever known the present one
+    issuing_root(cluster)  # without a root CA, no other manager has ever had the current key
     managers = [
         node for node in view.all(Node) if removal.effective_role(node) == "manager" and node.status.state != "down"
     ]
@@ -279,7 +281,7 @@ def _start_key_rotation(cluster: Cluster, vault: Vault, view: View) -> Cluster:
 
 
 def apply_autolock(cluster: Cluster, vault: Vault, *, anew: bool = False) -> Cluster:
-    """`cluster` with the key that its spec asks for: none, the present one, or (`anew`) another one. Raises NotAcceptable."""
+    """Return `cluster` with an unlock key if autolock is enabled, and without one otherwise. `anew` rotates it. Raises NotAcceptable."""
     if not cluster.spec.encryption_config.auto_lock_managers:
         return replace(cluster, unlock_key=b"")
     if cluster.implicit:
@@ -307,7 +309,7 @@ def _initial_spec(given: InitRequest) -> ClusterSpec:
 
 
 def _reset_ingress_allocation(view: View) -> Iterator[Change]:
-    """The ingress network gets its subnet anew, by the new cluster's pools and addresses, where nobody uses it yet."""
+    """Clear an unused ingress network's allocation, so that it is reallocated from the new cluster's address pools."""
     network = find_ingress_network(view)
     if (
         network is not None
@@ -326,13 +328,13 @@ def _update_local_node(view: View, node_id: str, given: InitRequest) -> list[Cha
 
 
 def _manager_address(advertised: str) -> str:
-    """Where other nodes would find this manager: host and port."""
+    """Return the host:port at which other nodes reach this manager."""
     host, colon, port = advertised.rpartition(":")
     return f"{host}:{port}" if colon and port.isdecimal() else f"{advertised or '127.0.0.1'}:{DEFAULT_MANAGER_PORT}"
 
 
 def _erase_cluster(view: View, node_id: str) -> list[Change]:
-    """Everything goes; tasks stay as records until their workers have ended them."""
+    """Return the changes that reset the cluster. Task records remain until their workers have stopped them."""
     tasks = [remove_task(replace(task, spec=task_spec(view, task))) for task in view.all(Task)]
     networks = [network for network in view.all(Network) if not is_predefined_network(network)]
     kinds: tuple[type[StoredObject], ...] = (

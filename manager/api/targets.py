@@ -1,4 +1,4 @@
-"""Targets of backups for the whole cluster, as this manager's node keeps and uses them for its users (common/saving.py)."""
+"""Endpoints for cluster-wide backup targets, called by the local daemon on behalf of users (common/saving.py)."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ class BackupTargetsApi(Endpoints):
         return await self._commit_and_respond(build)
 
     async def locate(self, request: web.Request) -> web.Response:
-        """Raises NotFound, Conflict."""
+        """Return the node and the target to use for a backup operation. Raises NotFound, Conflict."""
         work, view = await http.read_json(request, BackupSiteRequest), self._context.view
         home = find_placement(view, work.volume) if work.volume else None
         plan = home.spec.backup if home else None
@@ -102,7 +102,7 @@ class BackupTargetsApi(Endpoints):
         )
 
     async def record_restore(self, request: web.Request) -> web.Response:
-        """A volume that was restored has its home there from now on; what the former one has is set aside when that returns."""
+        """Make the node that restored a volume its primary. The old primary's data is set aside when that node returns."""
         made = await http.read_json(request, RestoredVolume)
         return await self._commit_and_respond(
             lambda view: (promote_restored_volume(view, made.volume, made.node_id), None)
@@ -110,7 +110,7 @@ class BackupTargetsApi(Endpoints):
 
 
 def promote_restored_volume(view: View, name: str, node_id: str) -> Sequence[Change]:
-    """Raises Conflict."""
+    """Return the changes that make `node_id` the primary of a restored volume. Raises Conflict."""
     check_restore_destination(view, name, node_id)
     home = find_placement(view, name)
     if home is None or home.node_id == node_id:
@@ -120,7 +120,7 @@ def promote_restored_volume(view: View, name: str, node_id: str) -> Sequence[Cha
 
 
 def check_restore_destination(view: View, name: str, node_id: str) -> None:
-    """Raises Conflict where another node has the volume's home, or the node is away."""
+    """Raise Conflict if the volume's primary is another node that is ready, or if the destination node is not ready."""
     home, node = find_placement(view, name), view.get(Node, node_id)
     if home and home.node_id != node_id and is_node_ready(view, home.node_id):
         where = describe_nodes(view, (home.node_id,))
@@ -132,7 +132,11 @@ def check_restore_destination(view: View, name: str, node_id: str) -> None:
 
 
 def find_volume_node(view: View, work: BackupSiteRequest, own: str) -> Node | None:
-    """The volume's home; where it has none the node that has it, `own` before others. Raises NotFound, Conflict."""
+    """Return the volume's primary, or else a node that has the volume.
+
+    Return None, meaning the local node `own`, if that node or no node has it. Raises Conflict if `work.strict` is set and several
+    nodes qualify.
+    """
     home = find_placement(view, work.volume) if work.volume else None
     if home is not None and (node := view.get(Node, home.node_id)):
         return node

@@ -1,4 +1,4 @@
-"""Tasks, for reading."""
+"""Read-only task endpoints."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class TasksApi(Endpoints):
 
 
 def _resolve_ids(view: View, kind: type[T], names: Iterable[str]) -> set[str] | None:
-    """The ids of what is named; a name that nothing has finds nothing. None where nothing is named."""
+    """Resolve names to IDs, or return None if there are no names. An unknown name is kept as a literal ID."""
     ids = set()
     for name in names:
         found = find_object(view, kind, name)
@@ -79,12 +79,12 @@ def _matches_up_to_date(view: View, task: Task, wanted: bool | None) -> bool:
 
 
 def _desired_state_name(task: Task) -> str:
-    """As the filter knows it: a job's task that is wanted to complete counts as running."""
+    """Return the desired state for filtering. A job's task that should run to completion counts as running."""
     return "running" if task.desired_state == TaskState.COMPLETE else task.desired_state.value
 
 
 def _task_labels(view: View, task: Task) -> dict[str, str]:
-    """Those of its service. Where that is gone its container still has its stack's, for who waits for the stack's end."""
+    """Return the service's labels, or the container's if the service is deleted, so that clients can wait for a stack's last tasks."""
     service = view.get(Service, task.service_id)
     container = task.spec.container_spec if task.spec else None
     return service.spec.labels if service else container.labels if container else {}

@@ -1,4 +1,4 @@
-"""Tickets of the dashboard's users. The leader keeps them, in memory: each is good once, at whichever manager's node it is shown."""
+"""Single-use dashboard tickets. The leader stores them in memory, so they can be redeemed through any manager."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from common.errors import Unavailable
 from manager.ca.guard import PEER_KEY
 from manager.remote.managers import RemoteManagers
 
-LEADER_REQUEST_TIMEOUT = 5.0  # seconds that the leader may take to answer
+LEADER_REQUEST_TIMEOUT = 5.0  # seconds
 
 
 class TicketsApi:
@@ -24,8 +24,8 @@ class TicketsApi:
 
     async def handle(self, request: web.Request) -> web.Response:
         holder = await request.read()
-        if PEER_KEY not in request:  # this node's daemon asks, and no other manager
-            with suppress(Unavailable):  # this manager leads, or the leader is of an earlier release
+        if PEER_KEY not in request:  # the request is from the local daemon, not another manager
+            with suppress(Unavailable):  # this manager is the leader, or the leader runs an older release
                 return web.Response(
                     body=await self._remote_managers.call_leader(
                         request.method, request.path, holder, LEADER_REQUEST_TIMEOUT

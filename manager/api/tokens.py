@@ -1,4 +1,4 @@
-"""What users sign in by: listed, added and revoked by admins; and for this manager's own node, tokens of the dashboard's pages."""
+"""Endpoints for admins to list, add and revoke user tokens, and for the local node to manage dashboard sessions."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _TOKEN_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_. -]{0,62}")
 
 
 class CreateTokenRequest(Spec, frozen=True, kw_only=True):
-    """`expires`: seconds."""
+    """A request to create a token. `expires` is its lifetime in seconds."""
 
     name: str = ""
     expires: int = DEFAULT_CREDENTIAL_LIFETIME
@@ -95,10 +95,10 @@ class TokensApi(Endpoints):
 
         return await self._commit_and_respond(build)
 
-    # -- for the own node
+    # -- endpoints for the local node
 
     async def create_session(self, request: web.Request) -> web.Response:
-        """A token for the page of who has shown another one."""
+        """Exchange a user's credential for a dashboard session token."""
         asked = await http.read_json(request, users.DashboardTokenRequest)
         token = users.new_token()
 
@@ -110,11 +110,11 @@ class TokensApi(Endpoints):
             after = credentials.with_session(user, made, datetime.now(UTC))
             return [Put(after)], users.DashboardToken(token)
 
-        caller.set_caller(caller.DAEMON)  # users have no say in what the store keeps of them
+        caller.set_caller(caller.DAEMON)  # users are not allowed to modify their own records
         return http.json_response(await self._context.transact(build))
 
     async def revoke_session(self, request: web.Request) -> web.Response:
-        """The end of a page's token; others stay."""
+        """Revoke a dashboard session token. Long-lived credentials are not affected."""
         asked = await http.read_json(request, users.DashboardTokenRequest)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
@@ -129,14 +129,14 @@ class TokensApi(Endpoints):
 
 
 def _authenticate(view: View, asked: users.DashboardTokenRequest) -> tuple[User, Credential]:
-    """Raises Unauthorized."""
+    """Return the user and the credential that the request presents. Raises Unauthorized."""
     if (user := view.get(User, asked.user)) and (shown := credentials.find_credential(user, asked.digest)):
         return user, shown
     raise Unauthorized("this token is no user's of the cluster any more")
 
 
 def _credential_json(kind: str, known: Credential) -> shapes.Json:
-    """Without its digest, which is of no use to anybody else."""
+    """Serialize a credential without its digest."""
     named = known if isinstance(known, Token) else Token(digest=known.digest, until=known.until)
     times = {"CreatedAt": named.created_at, "UsedAt": known.used}
     plain = {"ID": known.id, "Name": named.name, "Kind": kind, "Until": known.until}

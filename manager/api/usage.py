@@ -1,4 +1,4 @@
-"""What services and nodes used in the last week: all managers know a part of it."""
+"""Serves the last week's resource usage of services and nodes. Each manager holds part of the history."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class UsageHistoryApi(Endpoints):
         return [web.get(PATH, self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Of services by their names or ids, and of nodes where none is named. A user of stacks sees his services alone."""
+        """Return the usage of the named services, or by default of all services and nodes. Deploy users see only their own services."""
         now, view = time.time(), self._context.view
         since = http.query_int(request, "since", int(now) - DAY) or 0
         if since > now:
@@ -69,6 +69,6 @@ def _series_for(id: str, points: Iterable[UsagePoint], *, nodes: bool = False) -
 
 
 def _manager_names(view: View, addresses: Iterable[str]) -> Iterable[str]:
-    """Of managers' nodes."""
+    """Map manager addresses to node names."""
     known = {node.manager_status.addr: node_name(node) for node in view.all(Node) if node.manager_status}
     return (known.get(address, address) for address in addresses)

@@ -1,6 +1,6 @@
-"""Users: created with a token or a certificate, changed, renewed and removed; and told to this manager's own node.
+"""User endpoints: create, update, renew and remove users, and stream them to the local node.
 
-What proves a user is shown to whoever asked for it, once. The store has its digest.
+A token or certificate is returned only once, when it is issued. The store keeps only its digest.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ from manager.store.base import Change, Delete, ObjectChange, Put, View
 from manager.validation.releases import check_managers_support
 
 PATH = "/shoal/v1/cluster/users"
-DEFAULT_CREDENTIAL_LIFETIME = 365 * 24 * 3600  # seconds: what is issued ends after it where nobody says otherwise
+DEFAULT_CREDENTIAL_LIFETIME = 365 * 24 * 3600  # seconds; the default credential lifetime
 MAX_CREDENTIAL_LIFETIME = 10 * DEFAULT_CREDENTIAL_LIFETIME
 MAX_STACKS_PER_USER = 100
 _USERNAME_PATTERN = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}")
 
 
 class IssueCredentialRequest(Spec, frozen=True, kw_only=True):
-    """A certificate for the key of `csr` (PEM), else a token. `expires`: seconds."""
+    """A request for a certificate if `csr` (PEM) is set, or else for a token. `expires` is the lifetime in seconds."""
 
     csr: str = msgspec.field(default="", name="CSR")
     expires: int = DEFAULT_CREDENTIAL_LIFETIME
@@ -54,7 +54,7 @@ class CreateUserRequest(IssueCredentialRequest, frozen=True, kw_only=True):
 
 
 class UpdateUserRequest(Spec, frozen=True, kw_only=True):
-    """What is None stays as it is."""
+    """A request to update a user. Fields that are None are left unchanged."""
 
     role: str | None = None
     stacks: list[str] | None = None
@@ -62,7 +62,7 @@ class UpdateUserRequest(Spec, frozen=True, kw_only=True):
 
 
 class IssuedCredential(Spec, frozen=True, kw_only=True):
-    """`certificate` has its intermediates with it; `roots` are what proves the managers' nodes. PEM."""
+    """A newly issued token or certificate. `certificate` includes its intermediates, and `roots` verify the managers; both are PEM."""
 
     id: str
     token: str = ""
@@ -125,7 +125,7 @@ class UsersApi(Endpoints):
         return await self._commit_and_respond(build)
 
     async def renew(self, request: web.Request) -> web.Response:
-        """Another token or certificate in place of the one before, which is good for nothing from then on."""
+        """Issue a new token or certificate and revoke the one that it replaces."""
         wish = await http.read_json(request, IssueCredentialRequest)
         user = require_object(self._context.view, User, request.match_info["name"])
         check_locally_managed(user)
@@ -146,7 +146,7 @@ class UsersApi(Endpoints):
         return http.empty_response()
 
     async def _issue_credential(self, user: User, wish: IssueCredentialRequest) -> tuple[User, IssuedCredential]:
-        """Raises InvalidArgument, Unavailable."""
+        """Issue a credential, and return the updated user and the response. Raises InvalidArgument, Unavailable."""
         check_lifetime(wish.expires)
         cluster, life = cluster_with_ca(self._context.view), timedelta(seconds=wish.expires)
         until = datetime.now(UTC) + life
@@ -157,12 +157,12 @@ class UsersApi(Endpoints):
         holder = Peer(user.id, users.USER_OU, cluster.id)
         certificate = await issue_certificate(cluster, self._context.vault, wish.csr, holder, life)
         end = datetime.fromtimestamp(Certificate.from_pem(certificate).not_after, UTC)
-        until = min(until, end)  # an external CA's may be good for longer
+        until = min(until, end)  # an external CA may issue a longer-lived certificate
         credential = Credential(digest=users.credential_digest(parse_pem_bundle(certificate)[0]), until=until)
         issued = IssuedCredential(id=user.id, certificate=certificate, roots=cluster.tls_info.trust_root, until=until)
         return replace(user, certificate=credential), issued
 
-    # -- for the own node
+    # -- endpoints for the local node
 
     async def watch(self, request: web.Request) -> web.StreamResponse:
         return await http.stream_response(request, self._stream_updates(), "application/x-ndjson")
@@ -189,13 +189,13 @@ class UsersApi(Endpoints):
 
 
 def check_lifetime(seconds: int) -> None:
-    """Raises InvalidArgument."""
+    """Raise InvalidArgument if a credential lifetime is out of range."""
     if not 60 <= seconds <= MAX_CREDENTIAL_LIFETIME:
         raise InvalidArgument(f"expires {seconds} is out of range: 60 seconds to {MAX_CREDENTIAL_LIFETIME} (ten years)")
 
 
 def check_locally_managed(user: User) -> None:
-    """Raises Conflict where a provider says what the user may, and for how long."""
+    """Raise Conflict if an OIDC provider controls the user's permissions and sessions."""
     if user.subject:
         raise Conflict(
             f"user {user.spec.name} signs in by {user.issuer}, which says what he may: change his groups there. For a program, "
@@ -204,14 +204,14 @@ def check_locally_managed(user: User) -> None:
 
 
 def cluster_with_ca(view: View) -> Cluster:
-    """Raises Unavailable for a cluster of one that nobody has asked for: it has no root."""
+    """Return the cluster. Raises Unavailable for an implicit cluster, which has no root CA."""
     cluster = next(iter(view.all(Cluster)))
     issuing_root(cluster)
     return cluster
 
 
 def _validate_spec(spec: UserSpec) -> UserSpec:
-    """Raises InvalidArgument."""
+    """Validate and normalize a user spec. Raises InvalidArgument."""
     if not _USERNAME_PATTERN.fullmatch(spec.name):
         raise InvalidArgument(
             f"invalid user name {spec.name!r}: small letters, digits and _.- after a letter or digit, at most 63"
@@ -234,7 +234,7 @@ def _validate_spec(spec: UserSpec) -> UserSpec:
 
 
 def _parse_host(text: str) -> str:
-    """Raises InvalidArgument."""
+    """Parse a hostname pattern. Raises InvalidArgument."""
     try:
         found = parse_route(text)
     except ValueError as error:
@@ -245,21 +245,21 @@ def _parse_host(text: str) -> str:
 
 
 def _check_can_create(view: View, spec: UserSpec) -> None:
-    """Raises Conflict."""
+    """Raise Conflict if the name is taken or a manager is too old to support users."""
     if view.find(User, "name", spec.name):
         raise Conflict(f"name conflicts with an existing object: user {spec.name} already exists", ("user", spec.name))
     check_managers_support(view, USERS, "users")
 
 
 def _user_json(user: User) -> shapes.Json:
-    """Without digests, which are of no use to anybody else."""
+    """Serialize a user without credential digests."""
     shown = {"TokenUntil": user.token, "CertificateUntil": user.certificate}
     plain = shapes.to_json(replace(user, token=None, certificate=None, tokens=[]))
     return plain | {name: credential.until for name, credential in shown.items() if credential is not None}
 
 
 def _user_updates(changes: Sequence[ObjectChange]) -> users.UsersUpdate | None:
-    """What these changes mean for the node; None where it is nothing."""
+    """Return the user updates to send to the local node for these changes, or None if there are none."""
     mine = [changed for changed in changes if isinstance(changed.object, User)]
     put = [_auth_record(changed.after) for changed in mine if isinstance(changed.after, User)]
     return users.UsersUpdate(users=put, gone=[c.object.id for c in mine if c.after is None]) if mine else None

@@ -1,4 +1,4 @@
-"""Filters by what services use: which services have this secret, config, network, volume, published port or image?"""
+"""Filters services by the secrets, configs, networks, volumes, published ports and images that they use."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _Services = Iterable[Service]
 
 
 def matching_service_ids(view: View, filters: Filters) -> Collection[str] | None:
-    """Ids of the services that use one of the things that each of these filters names; None where there is no such filter."""
+    """Return the IDs of services that match at least one value of every such filter, or None if no such filter is set."""
     found = [
         {service.id for text in filters.values(name) for service in find(view, text)}
         for name, find in FILTERS.items()
@@ -57,7 +57,7 @@ def _filter_by_volume(view: View, text: str) -> _Services:
 
 
 def _filter_by_port(view: View, text: str) -> _Services:
-    """ "80", "80/udp", "8000-8010"."""
+    """Yield the services that publish a port such as "80", "80/udp" or "8000-8010"."""
     numbers, _, protocol = text.partition("/")
     try:
         first, last = port_range(numbers, text)
@@ -70,7 +70,7 @@ def _filter_by_port(view: View, text: str) -> _Services:
 
 
 def _filter_by_image(view: View, text: str) -> _Services:
-    """By a tag, "latest" where none is given, or by a digest."""
+    """Yield the services whose image matches by digest or by tag ("latest" by default)."""
     wanted = parse_reference(text).with_default_tag()
     for service in view.all(Service):
         container = service.spec.task_template.container_spec

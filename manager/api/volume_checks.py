@@ -1,4 +1,4 @@
-"""What may be wrong with the data of services, by what a manager knows."""
+"""Doctor checks for service volumes, based on the cluster state."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from manager.state.homes import find_stranded_volumes
 from manager.state.lookup import node_name
 from manager.store.base import View
 
-INITIAL_REPLICATION_GRACE = timedelta(minutes=15)  # until the first copies of a volume are missed
-MAX_REPLICA_AGE = timedelta(minutes=30)  # after which a copy is
+INITIAL_REPLICATION_GRACE = timedelta(minutes=15)  # time a new volume has to create its replicas
+MAX_REPLICA_AGE = timedelta(minutes=30)  # replicas older than this are stale
 
 
 def check_replicas(view: View) -> Iterator[Finding]:
-    """Volumes with fewer copies than wanted, or with old ones."""
+    """Report volumes whose replicas are too few or stale."""
     for home in view.all(VolumeHome):
         if (
             home.spec.copies
@@ -43,7 +43,7 @@ def _describe_shortfall(view: View, home: VolumeHome) -> str:
 
 
 def check_stranded_volumes(view: View) -> Iterator[Finding]:
-    """Tasks of Docker's services that went on without the data that they had."""
+    """Report tasks of Docker-style services that moved to another node without their volume data."""
     for service in view.all(Service):
         for task, name, node in find_stranded_volumes(view, service):
             text = (

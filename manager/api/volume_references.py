@@ -30,7 +30,6 @@ def _is_referenced(view: View, volume: VolumeCandidate) -> bool:
     service = view.get(Service, volume.service_id)
     if service is None or service.pending_delete:
         return False
-    renewed = service.spec.labels.get(
-        VOLUMES_RENEWED_LABEL, ""
-    )  # `up -V` abandons the anonymous volumes of earlier versions
+    # `up -V` abandons the anonymous volumes of earlier versions
+    renewed = service.spec.labels.get(VOLUMES_RENEWED_LABEL, "")
     return not renewed.isdecimal() or volume.spec_version >= int(renewed)

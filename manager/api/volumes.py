@@ -1,4 +1,4 @@
-"""Volumes of the whole cluster: which node has which, whose they are, and their way to another node."""
+"""Endpoints that list, remove and move volumes across the cluster."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ PATH = "/shoal/v1/cluster/volumes"
 
 
 class MoveVolumeRequest(EngineSpec, frozen=True, kw_only=True):
-    """`node`: name or id."""
+    """A request to move a volume. `node` is a name or an ID."""
 
     node: str
 
 
 class VolumeSettingsRequest(EngineSpec, frozen=True, kw_only=True):
-    """`homes`: volumes of all services have homes, not only those of `shoal up`."""
+    """Cluster volume settings. `homes` gives the volumes of all services a primary node, not only those of `shoal up`."""
 
     homes: bool
 
@@ -59,7 +59,7 @@ class VolumesApi(Endpoints):
         ]
 
     async def list(self, _: web.Request) -> web.Response:
-        """As nodes tell. A user of stacks sees those of his."""
+        """List the volumes that nodes report. Deploy users see only those of their own stacks."""
         asker, view = caller.current(), self._context.store.view()
         owners = StackOwnership(view, asker.stacks)
         names = sorted({*view.sizes(Node, "volume"), *(home.spec.name for home in view.all(VolumeHome))})
@@ -79,7 +79,7 @@ class VolumesApi(Endpoints):
         return await self._commit_and_respond(change)
 
     async def remove(self, request: web.Request) -> web.Response:
-        """From all nodes, with its copies; from those that are down when they are back."""
+        """Remove a volume and its replicas from all nodes. Nodes that are down remove them when they return."""
         name = request.match_info["name"]
         return await self._commit_and_respond(lambda view: (_remove_volume(view, name), None))
 
@@ -100,7 +100,7 @@ def _remove_volume(view: View, name: str) -> Sequence[Change]:
 
 
 def move_volume(view: View, name: str, wanted: str) -> Sequence[Change]:
-    """The volume is to be on this node, and so are those that tasks mount with it. Raises NotFound, Conflict."""
+    """Return the changes that move a volume, and the volumes colocated with it, to node `wanted`. Raises NotFound, Conflict."""
     home, node = find_placement(view, name), require_object(view, Node, wanted)
     if home is None:
         if not view.size(Node, "volume", name):
@@ -153,7 +153,7 @@ def _volume_json(view: View, name: str, services: Iterable[str]) -> dict[str, An
 
 
 def _placement_json(view: View, home: VolumeHome) -> dict[str, Any]:
-    """`Copies` wanted, and those that there are: their data is of the moment `Taken`."""
+    """Serialize replication and backup status. `Wanted` is the desired replica count, and `Taken` is a replica's snapshot time."""
     own = home.states.get(home.node_id, VolumeState())
     copies = {id: home.states.get(id, VolumeState()) for id in (*home.copies, *home.states) if id != home.node_id}
     return {
@@ -198,7 +198,7 @@ def _node_state(view: View, id: str) -> str:
 
 
 def _services_by_volume(view: View) -> dict[str, set[str]]:
-    """Names of services by the volumes that their tasks mount."""
+    """Map each volume name to the names of the services that mount it."""
     found: dict[str, set[str]] = {}
     for service in view.all(Service):
         for name in mounted_volume_names(view, service):

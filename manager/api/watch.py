@@ -1,6 +1,7 @@
-"""The cluster as it is and then as it changes, as lines of JSON, for dashboards: nobody has to ask for lists again and again.
+"""Streams the cluster state to dashboards as JSON lines, so that they do not have to poll.
 
-The first line has everything, each further one what one commit changed. The work for a commit does not grow with the cluster.
+The first line is a full snapshot, and each later line holds the changes of one commit. The work per commit does not grow with the
+cluster.
 """
 
 from __future__ import annotations
@@ -34,8 +35,8 @@ from manager.state.seen import event_for_caller
 from manager.store.base import Event, StoredObject, View
 
 PATH = "/shoal/v1/cluster/watch"
-KEEPALIVE_INTERVAL = 15.0  # seconds after which a silent stream says that it is there
-_BATCH_SIZE = 500  # tasks that are written at a time: others wait meanwhile
+KEEPALIVE_INTERVAL = 15.0  # seconds
+_BATCH_SIZE = 500  # tasks encoded before yielding to the event loop
 
 _encode = msgspec.json.Encoder().encode
 
@@ -89,7 +90,7 @@ def _loop_time() -> float:
 def _refresh_service_summaries(
     view: View, ids: Iterable[str], known: dict[str, ServiceSummary]
 ) -> list[ServiceSummary]:
-    """Of these services, those that look otherwise than `known`, which becomes what they are now."""
+    """Return the summaries of these services that differ from `known`, and update `known`."""
     found = {id: summarize_service(view, service) for id in ids if (service := view.get(Service, id))}
     news = {id: service for id, service in found.items() if service != known.get(id)}
     known.update(news)
@@ -99,7 +100,7 @@ def _refresh_service_summaries(
 async def _stream_snapshot(
     view: View, told: dict[str, str], services: Iterable[ServiceSummary]
 ) -> AsyncIterator[bytes]:
-    """One line, in pieces. Other requests are served in between: what changes meanwhile comes in later lines."""
+    """Yield the snapshot line in chunks, letting other requests run in between. Concurrent changes follow in later lines."""
     tasks = iter(list(view.all(Task)))
     nodes = [summarize_node(node, told[node.id]) for node in view.all(Node)]
     names = {*view.sizes(Service, "stack"), *(stack.spec.name for stack in view.all(Stack))}
@@ -120,8 +121,10 @@ async def _stream_snapshot(
 def summarize_commit(
     view: View, event: Event, told: Mapping[str, str], services: dict[str, ServiceSummary]
 ) -> dict[str, Any]:
-    """What a commit changed of what is shown; empty where it is nothing. `told`: what is known of nodes, by their ids; `services`: as they
-    were shown last."""
+    """Return the summaries that a commit changed or removed, or an empty dict.
+
+    `told` maps node IDs to their error messages, and `services` holds the summaries that were sent last.
+    """
     found: defaultdict[str, list[Summary]] = defaultdict(list)
     gone: defaultdict[str, list[str]] = defaultdict(list)
     waited, concerned = cache(start_wait_reason), set[str]()
@@ -157,7 +160,7 @@ def summarize_commit(
 
 
 def _affected_stacks(event: Event) -> set[str]:
-    """Names of those that a commit deployed or took down, or whose first or last service it may have changed."""
+    """Return the names of stacks that a commit deployed or removed, or that gained or lost a service."""
     names = set()
     for changed in event.changes:
         before, after = (_owning_stack(object) for object in (changed.before, changed.after))

@@ -1,4 +1,4 @@
-"""Web addresses: which there are, where they lead, and what is wrong with them."""
+"""Endpoints that list web routes with their services, certificates and errors."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class WebRoutesApi(Endpoints):
         return [web.get(PATH, self.list), web.get(f"{PATH}/ready", self.wait_until_ready)]
 
     async def list(self, request: web.Request) -> web.Response:
-        """Of the services that the asker sees."""
+        """List the routes of the services that the caller is allowed to see."""
         names = self._context.names
         services = sorted(self._context.view.all(Service), key=lambda service: service.spec.name)
         found = [(service, address) for service in services for address in all_routes(service.spec)]
@@ -38,14 +38,17 @@ class WebRoutesApi(Endpoints):
         return http.json_response([self._route_json(*one) for one in found])
 
     async def wait_until_ready(self, request: web.Request) -> web.Response:
-        """Answers once all nodes lead to services as the managers know them now, or after a few seconds."""
+        """Respond when all nodes have applied the current routing state, or after a few seconds."""
         await self._context.dispatcher.wait_for_endpoints_applied()
         return http.json_response({})
 
     def _route_json(self, service: Service, address: WebRoute) -> dict[str, Any]:
-        """`Troubles` ends with those of nodes, which are in `Nodes` by themselves. `Steps`: what to do about some of them.
-        `Shown`: the URL in people's own letters.
-        `Pending`: the first certificate is on the way."""
+        """Serialize a route.
+
+        `Troubles` lists its errors, ending with the per-node errors that are also in `Nodes`. `Steps` maps some errors to a
+        suggested fix. `Shown` is the URL with its hostname in Unicode. `Pending` is true while the first certificate is being
+        issued.
+        """
         view = self._context.store.view()
         known = view.all(WebCertificate) if needs_acme_certificate(address) else ()
         certificate = next((one for one in known if covers_hostname(one.spec.names, address.host)), None)
@@ -80,14 +83,14 @@ class WebRoutesApi(Endpoints):
 
 
 def service_urls(view: View, service: Service) -> list[str]:
-    """None while no node leads there."""
+    """Return the URLs of the service's routes, or an empty list if no node has a working proxy."""
     found = all_routes(service.spec)
     leads = found and any(node.status.state != "down" and not node.description.web for node in view.all(Node))
     return [address.url for address in found] if leads else []
 
 
 def _exposed_port(view: View, service: Service) -> int:
-    """The one that the image exposes, as far as a task has told."""
+    """Return the port that the image exposes, as reported by the service's tasks, or 0."""
     return max((task.status.web_port for task in view.find(Task, "service", service.id)), default=0)
 
 
@@ -107,5 +110,5 @@ def _route_errors(view: View, service: Service, address: WebRoute, certificate: 
     elif certificate and certificate.trouble:
         yield f"its certificate could not be renewed: {certificate.trouble}"
     for other in view.find(Service, "web", address.host_path):
-        if other.id != service.id and not address.weight:  # labels began to count when both were there
+        if other.id != service.id and not address.weight:  # label routes were enabled after both services existed
             yield f"{redact_if_hidden(view, other, f'service {other.spec.name}')} has this address, too"

@@ -1,4 +1,4 @@
-"""What keeps people from web addresses outside of the nodes themselves: names, firewalls, and the authority for certificates."""
+"""Doctor checks for the external dependencies of web routes: DNS, firewalls and the ACME CA."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from manager.dispatcher.web import services_with_routes
 from manager.state.lookup import node_name, summarize_names
 from manager.store.base import View
 
-CA_REQUEST_TIMEOUT = 10.0  # seconds, of the authority
+CA_REQUEST_TIMEOUT = 10.0  # seconds
 
 
 async def check_web_routes(view: View, nodes: Sequence[Node], names: HostnameChecker) -> list[Finding]:
-    """Nothing where there are only addresses that no one else asks for."""
+    """Check DNS, proxy ports and the CA. Skip the checks if all hostnames are local-only."""
     addresses = [address for service in services_with_routes(view) for address in explicit_routes(service.spec)]
     hosts = {host for address in addresses for host in (address.host, *address.also) if not is_private_hostname(host)}
     if not hosts:
@@ -53,7 +53,7 @@ async def _check_hostnames(view: View, hosts: Sequence[str], names: HostnameChec
 
 
 async def _check_proxy_ports(node: Node, proxies: ProxyProber) -> list[Finding]:
-    """Whether the node's proxy can be reached. What else has its ports it says itself."""
+    """Check that the node's proxy is reachable. The node itself reports port conflicts."""
     if not (closed := await proxies.probe_node_ports(node.status.addr)):
         return []
     text = f"web addresses do not answer at this node: {' and '.join(closed)}"
@@ -62,7 +62,7 @@ async def _check_proxy_ports(node: Node, proxies: ProxyProber) -> list[Finding]:
 
 
 async def check_acme_ca(config: WebConfig) -> list[Finding]:
-    """Whether this manager can ask for certificates, and has the time that the authority has."""
+    """Check that this manager can reach the ACME CA and that their clocks agree."""
     tls = trust.create_client_context()
     if config.roots:
         tls.load_verify_locations(cadata=config.roots)
@@ -81,7 +81,7 @@ async def check_acme_ca(config: WebConfig) -> list[Finding]:
 
 
 def _check_clock_skew(date: str, asked: float, answered: float) -> Iterator[Finding]:
-    """`date` as in RFC 9110, 5.6.7: in whole seconds, those that began."""
+    """Report clock skew against an HTTP Date header, which is truncated to whole seconds (RFC 9110, 5.6.7)."""
     if date:
         theirs = parsedate_to_datetime(date).timestamp()
         yield from clock_skew_findings(asked - theirs - 1, theirs - answered, "the certificate authority's")

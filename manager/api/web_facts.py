@@ -1,4 +1,4 @@
-"""What people want to know of one web address, beside where it leads: its settings in short, and its certificate."""
+"""Describes a web route's settings and certificate for API responses."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PORT_CONFLICT_HINT = "free what it names, or let DNS name other nodes alone; `ss
 
 
 def route_settings_json(view: View, address: WebRoute) -> dict[str, Any]:
-    """Those that somebody chose. Secrets and configs go by their names, and users without their passwords."""
+    """Serialize the settings that differ from the defaults. Secrets and configs appear by name, and passwords are removed."""
     shown = replace(
         address,
         host="",
@@ -42,7 +42,7 @@ def _secret_or_config_name(view: View, id: str) -> str:
 def route_certificate(
     view: View, address: WebRoute, known: WebCertificate | None, reveal: Callable[[Secret], Secret]
 ) -> Certificate | None:
-    """The cluster's, which is `known`, or the address's own. None where there is none (yet)."""
+    """Return the ACME certificate `known`, or else the route's custom certificate, or None if there is none yet."""
     try:
         return Certificate.from_pem(known.chain if known else _custom_certificate_pem(view, address, reveal))
     except (InvalidArgument, Unavailable):
@@ -55,7 +55,7 @@ def _custom_certificate_pem(view: View, address: WebRoute, reveal: Callable[[Sec
 
 
 def certificate_json(found: Certificate, known: WebCertificate | None) -> dict[str, Any]:
-    """By whom, from when to when, and when the cluster asks for the next one."""
+    """Serialize a certificate's issuer, validity period and next renewal time."""
     return {
         "Issuer": format_x509_name(found.issuer),
         "Since": datetime.fromtimestamp(found.not_before, UTC),
@@ -65,7 +65,7 @@ def certificate_json(found: Certificate, known: WebCertificate | None) -> dict[s
 
 
 def custom_certificate_errors(view: View, address: WebRoute, found: Certificate | None) -> Iterator[str]:
-    """Nobody but its owner renews it."""
+    """Yield errors if the route's custom certificate is invalid or expiring. The cluster does not renew it."""
     if not address.certificate:
         return
     secret = f"secret {_secret_or_config_name(view, address.certificate)}"

@@ -1,4 +1,4 @@
-"""Where the names of web addresses lead, as this machine sees it."""
+"""Checks from this host that route hostnames resolve to the cluster's proxies."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from common.reasons import describe_request_error
 from manager.api.web_proxies import HTTP_PORT, HTTPS_PORT, PROBE_TIMEOUT, ProxyProber
 from manager.store.base import View
 
-CHECK_TIMEOUT = 15.0  # seconds for all names together
+CHECK_TIMEOUT = 15.0  # seconds for all hostnames together
 MAX_CONCURRENT_CHECKS = 20
-RECHECK_INTERVAL = 5.0  # seconds between looks at names in trouble: a page that shows them asks all the time
+RECHECK_INTERVAL = 5.0  # minimum seconds between rechecks, because the dashboard polls constantly
 _NAME_NOT_FOUND_ERRORS = (socket.EAI_NONAME, socket.EAI_NODATA)
-_MAX_LISTED_NODES = 3  # nodes in a sentence
+_MAX_LISTED_NODES = 3  # node addresses listed in a message
 
 
 class HostnameProblem(NamedTuple):
-    """`text` is about a name, `step` what to do."""
+    """A problem with a hostname. `text` describes it and `step` suggests a fix."""
 
     text: str
     step: str
@@ -34,13 +34,13 @@ class HostnameProblem(NamedTuple):
 
 
 def resolve_host(host: str) -> list[str]:
-    """The addresses behind a name. Blocks; raises OSError."""
+    """Resolve a hostname to its IP addresses. This blocks. Raises OSError."""
     found = socket.getaddrinfo(host, HTTP_PORT, type=socket.SOCK_STREAM)
     return [*dict.fromkeys(str(address[0]) for *_, address in found)]
 
 
 class HostnameChecker:
-    """`troubles` of names, as they were when somebody last asked this manager."""
+    """Checks hostnames on demand and caches the failures in `problems`."""
 
     def __init__(self, places: Callable[[str], list[str]] = resolve_host) -> None:
         self._resolve = places
@@ -48,19 +48,19 @@ class HostnameChecker:
         self._last_recheck_time = 0.0
 
     async def check_hosts(self, view: View, hosts: Iterable[str]) -> None:
-        """At all of these."""
+        """Check all of `hosts`."""
         late = HostnameProblem("there was no time to look where the name leads", "run `shoal doctor` again", UNKNOWN)
         self.problems |= dict.fromkeys(await self._check_with_timeout(view, hosts, CHECK_TIMEOUT), late)
 
     async def recheck_failed(self, view: View, hosts: Collection[str]) -> None:
-        """At those that were in trouble, for who puts that right."""
+        """Recheck the hosts that failed before, so that a fix shows up quickly."""
         troubled = [host for host in self.problems if host in hosts]
         if troubled and time.monotonic() >= self._last_recheck_time + RECHECK_INTERVAL:
             self._last_recheck_time = time.monotonic()
             await self._check_with_timeout(view, troubled, PROBE_TIMEOUT)
 
     async def _check_with_timeout(self, view: View, hosts: Iterable[str], patience: float) -> Iterable[str]:
-        """Those that are left when the time is over."""
+        """Check `hosts` concurrently, and return those still unchecked after `patience` seconds."""
         proxies, free, left = (
             ProxyProber.from_view(view),
             asyncio.Semaphore(MAX_CONCURRENT_CHECKS),
@@ -81,7 +81,7 @@ class HostnameChecker:
         return left
 
     def problems_for(self, address: WebRoute) -> dict[str, str]:
-        """What is known to be wrong with its names, each with what to do."""
+        """Map each known problem with the route's hostnames to its suggested fix."""
         known = {host: self.problems[host] for host in (address.host, *address.also) if host in self.problems}
         return {f"{host}: {trouble.text}": trouble.step for host, trouble in known.items() if trouble.level != UNKNOWN}
 

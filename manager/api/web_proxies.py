@@ -1,6 +1,6 @@
-"""The proxies of this cluster, as others reach them: each says the cluster's mark.
+"""Probes whether an address reaches this cluster's proxies, which respond with a marker unique to the cluster.
 
-So what stands before the nodes, as a router or a load balancer, is right where they answer behind it.
+A router or load balancer in front of the nodes passes the probe if it forwards to them.
 """
 
 from __future__ import annotations
@@ -23,15 +23,18 @@ from manager.state.lookup import node_name
 from manager.store.base import View
 
 HTTP_PORT, HTTPS_PORT = 80, 443
-PROBE_TIMEOUT = 4.0  # seconds for each answer
+PROBE_TIMEOUT = 4.0  # seconds per probe
 _PROBE_REQUEST = (
     f"GET {CLUSTER_PROBE_PATH} HTTP/1.1\r\nHost: {{}}\r\nUser-Agent: shoal/{VERSION}\r\nConnection: close\r\n\r\n"
 )
-_MAX_RESPONSE_BYTES = 16384  # bytes of an answer
+_MAX_RESPONSE_BYTES = 16384
 
 
 class ProxyProber(NamedTuple):
-    """What is known of the cluster's own. `nodes`: names by address. `trusted`: who has to say the client by the PROXY protocol."""
+    """Probes addresses for the cluster's marker, `mark`.
+
+    `nodes` maps node addresses to names. `trusted` lists the networks from which connections must send a PROXY protocol header.
+    """
 
     mark: str
     nodes: Mapping[str, str]
@@ -45,12 +48,12 @@ class ProxyProber(NamedTuple):
         return cls(cluster_marker(view), nodes, config.trusted if config.proxy_protocol else ())
 
     async def probe(self, place: str, host: str, port: int = HTTP_PORT) -> str:
-        """Why what answers at the address `place` for this name is none of them; "" where it is one."""
+        """Request `host` from the address `place`. Return "" if one of the cluster's proxies responds, or else an error message."""
         try:
             async with asyncio.timeout(PROBE_TIMEOUT):
                 said = await self._fetch_response(place, host, port)
         except OSError as error:
-            if error.errno == errno.ENETUNREACH:  # this machine may have no IPv6, which says nothing about others
+            if error.errno == errno.ENETUNREACH:  # this host may lack IPv6 while clients have it
                 return ""
             return _connect_error_message(port, error)
         if self.mark in said:
@@ -60,7 +63,7 @@ class ProxyProber(NamedTuple):
         return f"another server answers at port {port}"
 
     async def probe_node_ports(self, place: str) -> list[str]:
-        """The ports of a node where none of them can be asked, and why."""
+        """Return an error message for each of a node's proxy ports that fails the probe."""
         try:
             async with asyncio.timeout(PROBE_TIMEOUT):
                 _, writer = await asyncio.open_connection(place, HTTPS_PORT)
@@ -102,7 +105,7 @@ def _connect_error_message(port: int, error: OSError) -> str:
 
 
 def _unverified_tls_context() -> ssl.SSLContext:
-    """For who has no certificate yet."""
+    """Return a TLS context that skips verification, because the route may have no certificate yet."""
     context = trust.create_client_context()
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context

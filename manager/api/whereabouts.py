@@ -1,4 +1,4 @@
-"""Where a task's container is, for this manager's node, which hands requests on to there (common/reach.py)."""
+"""Locates a task's container, so that the local node can forward requests to it (common/reach.py)."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from manager.state.specs import task_spec
 from manager.store.base import View
 from manager.validation.confinement import confinement_violation
 
-SHORT_ID_LENGTH = 12  # characters of an id that lists show, and that are needed here
+SHORT_ID_LENGTH = 12  # minimum ID prefix length, as shown in listings
 
 
 class LocateApi(Endpoints):
@@ -25,7 +25,7 @@ class LocateApi(Endpoints):
         return [web.get(LOCATE_PATH, self.list_nodes), web.get(LOCATE_PATH + "/{name}", self.locate_container)]
 
     async def list_nodes(self, request: web.Request) -> web.Response:
-        """With `open` only those that let managers' nodes reach all containers."""
+        """List the nodes. With `open`, list only those that give managers access to all their containers."""
         wanted = http.query_bool(request, "open")
         nodes = [node for node in self._context.view.all(Node) if node.description.open or not wanted]
         return http.json_response([NodeLocation(**node_location_fields(self._context, node)) for node in nodes])
@@ -47,7 +47,7 @@ class LocateApi(Endpoints):
 
 
 def node_location_fields(context: Context, node: Node) -> dict[str, str]:
-    """Those of a NodePlace."""
+    """Return the NodePlace fields for a node."""
     key = context.dispatcher.sharing.grant_key(node.id)
     return {
         "node_id": node.id,
@@ -62,7 +62,7 @@ def container_id_of(task: Task) -> str:
 
 
 def resolve_task(view: View, name: str) -> Task | None:
-    """The task by its id, by its name with or without the id behind it, or by its container's id. Raises InvalidArgument."""
+    """Find a task by its ID, its name (with or without the ID suffix) or its container ID. Raises InvalidArgument."""
     service, _, last = name.removeprefix("/").rpartition(".")
     exact = view.get(Task, last)
     if exact is not None and (not service or exact.name == f"{service}.{last}"):
@@ -71,7 +71,7 @@ def resolve_task(view: View, name: str) -> Task | None:
 
 
 def _find_by_slot(view: View, name: str, slot: str) -> Task | None:
-    """The one that runs, or the last that did."""
+    """Return the slot's current task, or else the latest one that had a container."""
     services = [service for service in view.find(Service, "name", name.lower()) if service.spec.name == name]
     tasks = [task for service in services for task in view.find(Task, "slot", f"{service.id}.{slot}")]
     return max(filter(container_id_of, tasks), key=lambda task: (should_run(task), task.created_at), default=None)

@@ -1,4 +1,4 @@
-"""Whom the leader asks what tasks use, and what is wrong where there is no answer. Pure functions."""
+"""Selects the tasks and nodes to poll for load metrics, and explains missing metrics. All functions are pure."""
 
 from __future__ import annotations
 
@@ -15,22 +15,25 @@ from manager.state.slots import group_by_slot, should_run
 from manager.store.base import View
 
 STARTUP_GRACE_PERIOD = timedelta(minutes=1)
-RECENT_REQUEST_WINDOW = 15.0  # seconds: a little more than lie between two looks
+RECENT_REQUEST_WINDOW = 15.0  # seconds; slightly longer than the poll interval
 
 
 def autoscaled_services(view: View) -> Iterator[Service]:
-    """Services whose number of tasks follows the load now."""
+    """Return the services that have an autoscale rule and are neither stopped nor being deleted."""
     return (one for one in view.all(Service) if one.spec.autoscale and not (one.stopped or one.pending_delete))
 
 
 def current_tasks(view: View, service: Service) -> list[Task]:
-    """One task of each slot: during an update the one that does the work."""
+    """Return one live task per slot. During an update, prefer the one that is serving."""
     slots = group_by_slot(filter(should_run, view.find(Task, "service", service.id)))
     return [max(tasks, key=lambda task: (is_task_serving(view, task), task.created_at)) for tasks in slots.values()]
 
 
 def is_task_serving(view: View, task: Task) -> bool:
-    """Whether it does work. One that is unhealthy starts still, or later has too much to do."""
+    """Return whether the task is serving.
+
+    An unhealthy task counts as starting during STARTUP_GRACE_PERIOD, and as overloaded after that.
+    """
     status = task.status
     return status.state is TaskState.RUNNING and (
         status.healthy or view.now - (status.up_since or EPOCH) >= STARTUP_GRACE_PERIOD
@@ -38,18 +41,18 @@ def is_task_serving(view: View, task: Task) -> bool:
 
 
 def supports_load_reports(view: View, node_id: str) -> bool:
-    """Whether the node is of a release that says what its tasks use."""
+    """Return whether the node's release reports task load."""
     node = view.get(Node, node_id)
     return node is not None and AUTOSCALE in node.description.task_fields
 
 
 def proxy_node_ids(view: View) -> list[str]:
-    """Ids of the nodes at which people may ask for web addresses."""
+    """Return the IDs of the nodes whose proxies can report requests to routes."""
     return [node.id for node in view.all(Node) if node.status.state == "ready" and supports_load_reports(view, node.id)]
 
 
 def has_recent_requests(service: Service, nodes: Iterable[str], reports: Mapping[str, LoadReport]) -> bool | None:
-    """Whether somebody asked for its web addresses at one of `nodes` of late; None where one that does not say may know of it."""
+    """Return whether any of `nodes` recently received a request for the service's routes, or None if missing reports leave that unknown."""
     idle = [reports[id].idle.get(service.id) if id in reports else None for id in nodes]
     if any(seconds is not None and seconds <= RECENT_REQUEST_WINDOW for seconds in idle):
         return True
@@ -59,8 +62,11 @@ def has_recent_requests(service: Service, nodes: Iterable[str], reports: Mapping
 def custom_metric_requests(
     view: View, service: Service, tasks: Sequence[Task]
 ) -> Iterator[tuple[str, str, MetricRequest]]:
-    """(node, key, question) for the address of the service's rule. Each of its `tasks` is asked for its own number, or one of them for a
-    common one; without any, some other task on the same networks."""
+    """Yield (node ID, key, request) for the custom metric URL in the service's rule.
+
+    A per-task metric is fetched by each of `tasks`. A shared metric is fetched by one of them or, if there are none, by another
+    task on the same networks.
+    """
     rule = service.spec.autoscale
     if rule is None or not rule.url:
         return
@@ -87,7 +93,7 @@ def metrics_error(
     reports: Mapping[str, LoadReport],
     said: Mapping[str, float | str],
 ) -> str:
-    """What cannot be known of the service's load, as a sentence; "" where all is well."""
+    """Return why the service's load cannot be fully measured, or "" if it can."""
     silent = {task.node_id for task in tasks if is_task_serving(view, task) and task.node_id not in reports}
     nodes = sorted(filter(None, (view.get(Node, id) for id in silent)), key=node_name)
     if older := [node_name(node) for node in nodes if not supports_load_reports(view, node.id)]:

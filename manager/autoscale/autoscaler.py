@@ -1,4 +1,4 @@
-"""The leader looks at what tasks use, and gives services as many as they need. Nothing but the new numbers enters the log."""
+"""Runs the autoscaler on the leader. Only scaling decisions and errors are written to the store, never the samples."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from manager.remote.managers import LoadRequests
 from manager.state.slots import desired_replicas
 from manager.store.base import Put, Store
 
-POLL_INTERVAL = 10.0  # seconds between two looks
+POLL_INTERVAL = 10.0  # seconds
 
 log = structlog.get_logger()
 
 
 class Autoscaler:
-    """`run()` for as long as the manager runs. `ask`: nodes for what their tasks use."""
+    """Polls task load and scales services. `run()` lasts as long as the manager, and `ask` queries nodes for their load."""
 
     def __init__(self, store: Store, ask: Callable[[LoadRequests], Awaitable[LoadReports]]) -> None:
         self._store = store
@@ -44,7 +44,7 @@ class Autoscaler:
             await self._commit(service)
 
     async def _commit(self, service: Service) -> None:
-        """What somebody changes just now is looked at again the next time."""
+        """Commit a scaling decision. After a conflict or a store failure, the next poll decides again."""
         with suppress(VersionConflict, Unavailable, NoSpace):
             await self._store.commit([Put(service)], leading=True)
             told, name = service.scaling or ScalingStatus(), service.spec.name

@@ -1,7 +1,7 @@
-"""How many tasks a service should have by what its tasks use, as Kubernetes' HorizontalPodAutoscaler counts. Pure functions.
+"""Computes a service's desired replica count from its load, like the Kubernetes HorizontalPodAutoscaler. All functions are pure.
 
-More tasks come at once, fewer only when they were enough for a while. Tasks that are not ready yet, or of which nothing is known, only ever
-make a change smaller.
+Scaling up is immediate, while scaling down waits for a stabilization window. Tasks that are not ready or have no metrics can only
+dampen a change.
 """
 
 from __future__ import annotations
@@ -13,21 +13,21 @@ from typing import NamedTuple
 from common.model import Autoscale
 from manager.state.scale import is_per_task_metric
 
-TOLERANCE = 0.1  # a tenth more or less than wanted changes nothing
-CPU, MEMORY, CUSTOM_METRIC = "CPU", "memory", "number"  # the first two in percent
-SCALE_UP_STEP = 4  # tasks that may come at once, or as many again as there are
+TOLERANCE = 0.1  # relative deviation from the target that is ignored
+CPU, MEMORY, CUSTOM_METRIC = "CPU", "memory", "number"  # CPU and memory are percentages
+SCALE_UP_STEP = 4  # one step may add this many tasks, or double the count
 _EPSILON = 1e-9
 
 
 class TaskLoad(NamedTuple):
-    """Of one slot's task: what it uses by the names of measures, as far as that is known. One that is not `ready` does no work yet."""
+    """Holds one task's known metric values by name. A task that is not `ready` is not serving yet."""
 
     ready: bool
     used: Mapping[str, float] = {}
 
 
 class Recommendation(NamedTuple):
-    """So many tasks, at some second of a steady clock."""
+    """Holds a recommended task count, its time in monotonic seconds, and the reason."""
 
     at: float
     tasks: int
@@ -37,8 +37,10 @@ class Recommendation(NamedTuple):
 def recommend_replicas(
     rule: Autoscale, count: int, loads: Sequence[TaskLoad], now: float, number: float | None = None
 ) -> Recommendation | None:
-    """What the present load asks for, where there are `count` tasks: by the measure that asks for the most. None where nothing is known.
-    `number`: what the rule's address says, where that is not each task's own."""
+    """Return the highest recommendation across all metrics for a service with `count` tasks, or None if no metric is known.
+
+    `number` is the value of the rule's custom metric, if that is shared and not per task.
+    """
     common = bool(rule.url) and not is_per_task_metric(rule)
     targets = {CPU: rule.cpu, MEMORY: rule.memory, CUSTOM_METRIC: 0 if common else rule.per_task}
     targets = {name: target for name, target in targets.items() if target}
@@ -47,7 +49,7 @@ def recommend_replicas(
         why = f"{rule.metric or rule.url} at {number:g}, wanted {rule.per_task:g} for each task"
         found.append(Recommendation(now, replicas_for_total(count, number / rule.per_task), why))
         if not count or not (number or rule.min):
-            return found[0]  # the other measures know nothing of whether there is work at all
+            return found[0]  # the other metrics cannot show whether there is any work
     for name, target in targets.items():
         shares = [(load.ready, load.used.get(name)) for load in loads]
         if known := [share for ready, share in shares if ready and share is not None]:
@@ -55,15 +57,17 @@ def recommend_replicas(
             found.append(Recommendation(now, replicas_for_average(count, target, shares), why))
     most = max(found, key=lambda wish: wish.tasks, default=None)
     if most and most.tasks < count and len(found) < len(targets) + common:
-        return Recommendation(now, count)  # what is not known may need them all
+        return Recommendation(now, count)  # a missing metric might require all current tasks
     return most
 
 
 def apply_scale_to_zero(
     rule: Autoscale, count: int, wish: Recommendation | None, visited: bool | None, now: float
 ) -> Recommendation | None:
-    """The same for a service that has a task only while people ask for its web addresses, or its rule's address says a number.
-    `visited`: whether people do, None where that is not known."""
+    """Adjust a recommendation for a service that scales to zero unless its routes get requests or its custom metric is nonzero.
+
+    `visited` is whether there were recent requests, or None if that is unknown.
+    """
     if visited is False:
         return wish if rule.url else Recommendation(now, 0, "no requests to its web address")
     if wish and wish.tasks:
@@ -80,12 +84,12 @@ def _format_reason(rule: Autoscale, name: str, average: float, target: float) ->
 
 
 def replicas_for_total(count: int, needed: float) -> int:
-    """How many tasks do the work of `needed`."""
+    """Return `needed` rounded up, or `count` if that is within the tolerance."""
     return count if count and abs(needed / count - 1) <= TOLERANCE else ceil(needed - _EPSILON)
 
 
 def replicas_for_average(count: int, target: float, shares: Sequence[tuple[bool, float | None]]) -> int:
-    """How many tasks bring the average to the target. `shares`: of each task whether it is ready, and what it uses."""
+    """Return the task count that brings the average to `target`. `shares` holds (ready, value) for each task."""
     known = [share for ready, share in shares if ready and share is not None]
     missing = sum(ready and share is None for ready, share in shares)
     starting = sum(not ready for ready, _ in shares)
@@ -99,7 +103,7 @@ def replicas_for_average(count: int, target: float, shares: Sequence[tuple[bool,
 
 
 def stabilize_recommendation(rule: Autoscale, count: int, wishes: Sequence[Recommendation]) -> Recommendation | None:
-    """The number to have from now on, by the wishes of the last while, the newest last; None for the present one."""
+    """Return the count to scale to, given the recommendations in the stabilization window (newest last), or None to keep `count`."""
     newest, most = wishes[-1], max(wishes, key=lambda wish: wish.tasks)
     if newest.tasks > count:
         found = newest._replace(tasks=min(newest.tasks, max(2 * count, count + SCALE_UP_STEP)))

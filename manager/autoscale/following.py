@@ -1,4 +1,4 @@
-"""From what nodes say to services with another number of tasks: what one leader knows of those that follow their load."""
+"""Turns the nodes' load reports into scaling decisions, and holds the autoscaler's state for one leadership term."""
 
 from __future__ import annotations
 
@@ -36,31 +36,34 @@ from manager.state.slots import desired_replicas
 from manager.state.specs import template_at_version
 from manager.store.base import View
 
-MAX_FAILED_POLLS = 3  # looks in vain before that is said
+MAX_FAILED_POLLS = 3  # consecutive failures before the error is reported
 
-LoadReports = Mapping[str, LoadReport]  # by nodes' ids
-CustomMetrics = Mapping[str, float | str]  # of services or tasks, by their ids, or why there is none
+LoadReports = Mapping[str, LoadReport]  # by node ID
+CustomMetrics = Mapping[str, float | str]  # a value or an error message, by service or task ID
 
 
 class CpuSample(NamedTuple):
-    """Nanoseconds of processors, at some second of the node's clock."""
+    """Holds a task's cumulative CPU time in nanoseconds, sampled at `at` seconds on the node's clock."""
 
     at: float
     cpu: int
 
 
 class LoadTracker:
-    """`requests`, then `changes` with the answers, again and again. A new leader begins with the numbers that there are: tasks end only
-    once it has itself seen for long enough that the others do."""
+    """Tracks the load of autoscaled services. Each poll calls `build_requests` and passes the responses to `process_reports`.
+
+    A new leader starts from the current replica counts, so it scales down only after it has observed a full stabilization window
+    itself.
+    """
 
     def __init__(self) -> None:
-        self._recommendations: dict[str, deque[Recommendation]] = {}  # by services' ids
-        self._failed_polls: defaultdict[str, int] = defaultdict(int)  # looks, by the same
-        self._cpu_samples: dict[str, CpuSample] = {}  # by tasks' ids, at the last look
-        self._proxy_nodes: list[str] = []  # nodes that were asked who came to web addresses
+        self._recommendations: dict[str, deque[Recommendation]] = {}  # by service ID
+        self._failed_polls: defaultdict[str, int] = defaultdict(int)  # by service ID
+        self._cpu_samples: dict[str, CpuSample] = {}  # from the previous poll, by task ID
+        self._proxy_nodes: list[str] = []  # nodes that were polled for requests to routes
 
     def build_requests(self, view: View) -> dict[str, LoadRequest]:
-        """By the nodes that are to be asked."""
+        """Return the load request for each node to poll, by node ID."""
         tasks: defaultdict[str, list[str]] = defaultdict(list)
         asked: defaultdict[str, dict[str, MetricRequest]] = defaultdict(dict)
         for service in autoscaled_services(view):
@@ -81,7 +84,7 @@ class LoadTracker:
         }
 
     def process_reports(self, view: View, reports: LoadReports, now: float) -> Iterator[Service]:
-        """`now`: seconds of a steady clock."""
+        """Yield the services whose replica count or scaling status changes. `now` is in monotonic seconds."""
         before, self._cpu_samples = self._cpu_samples, {}
         said = {key: number for report in reports.values() for key, number in report.numbers.items()}
         services = [*autoscaled_services(view)]
@@ -109,7 +112,7 @@ class LoadTracker:
         said: CustomMetrics,
         before: CpuSample | None,
     ) -> TaskLoad:
-        """A task is ready for work once it was so at the last look, too: what it used at its start says nothing."""
+        """Return a task's load. It counts as ready only from its second sample on, because usage during startup is not representative."""
         if not is_task_serving(view, task):
             return TaskLoad(ready=False)
         report = reports.get(task.node_id)
@@ -120,7 +123,7 @@ class LoadTracker:
         if before is None or before.at >= counted.at:
             return TaskLoad(ready=False)
         cpu, memory = utilization_baseline(template_at_version(service, task.spec_version.index))
-        spent = counted.cpu - before.cpu if counted.cpu >= before.cpu else counted.cpu  # it was started again
+        spent = counted.cpu - before.cpu if counted.cpu >= before.cpu else counted.cpu  # the counter resets on restart
         found = {CPU: spent / (counted.at - before.at) / cpu * 100}
         if memory:
             found[MEMORY] = used[1] / memory * 100
@@ -131,7 +134,7 @@ class LoadTracker:
     def _decide_replicas(
         self, service: Service, loads: Sequence[TaskLoad], number: float | str | None, reports: LoadReports, now: float
     ) -> Recommendation | None:
-        """Another number of tasks than there are wanted now."""
+        """Return the count to scale the service to, or None to keep the current one."""
         rule, count = service.spec.autoscale, desired_replicas(service.spec.mode) or 0
         assert rule is not None
         wishes = self._recommendations.setdefault(service.id, deque([Recommendation(now, count)]))
@@ -146,7 +149,7 @@ class LoadTracker:
         return stabilize_recommendation(rule, count, wishes)
 
     def _debounce_error(self, service: Service, trouble: str) -> str:
-        """What is to be said of it: a node may be busy for a moment."""
+        """Return the error to report. A new error is reported only after MAX_FAILED_POLLS, because a node may be briefly busy."""
         self._failed_polls[service.id] = self._failed_polls[service.id] + 1 if trouble else 0
         if self._failed_polls[service.id] >= MAX_FAILED_POLLS or not trouble:
             return trouble

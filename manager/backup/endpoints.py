@@ -1,4 +1,4 @@
-"""`GET /shoal/v1/cluster/backup`, for users; RESTORE, by which the node's own daemon begins to restore one (worker/membership)."""
+"""Serves `GET /shoal/v1/cluster/backup` for users, and the endpoint through which the local daemon starts a restore."""
 
 from __future__ import annotations
 
@@ -33,16 +33,16 @@ class ClusterBackupEndpoints:
         return [web.get(backup.BACKUP_PATH, self.download), web.post(backup.RESTORE_PATH, self.restore)]
 
     async def download(self, _: web.Request) -> web.Response:
-        """Unsealed: who may ask here is as good as root on this node."""
+        """Respond with an unencrypted backup. Any caller of this endpoint already has root-equivalent access to the node."""
         cluster, content = await capture_backup(self._store, self._vault)
         made = datetime.now(UTC).isoformat(timespec="seconds")
         packed = await asyncio.to_thread(backup.pack_backup, cluster.id, made, content)
         return web.Response(body=packed, content_type="application/octet-stream")
 
     async def restore(self, request: web.Request) -> web.Response:
-        """Make this node's part of the restored cluster ready, and answer with its certificate there.
+        """Stage the restored Raft log, and respond with this node's certificate for the restored cluster.
 
-        It begins once the node has taken on the identity that holds the order's log key.
+        The log becomes active once the node adopts the identity that holds the request's log key.
         """
         order = _parse_restore_request(await http.read_large_body(request))
         self._check_can_restore()

@@ -1,7 +1,8 @@
-"""What a backup becomes on the node that restores it: the same cluster with this node as its only manager.
+"""Turns a backup into the state of the same cluster, with this node as its only manager.
 
-The managers of before are managers no more, but stay nodes: one that comes back is a worker, and its tasks go on. Nothing of a
-later past may be taken for this one's: versions go on far above all that the cluster may have reached after the backup.
+The former managers are demoted but remain nodes, so one that returns is a worker and its tasks keep running. The revision jumps
+far beyond any that the cluster could have reached after the backup, so versions from the lost history cannot be confused with new
+ones.
 """
 
 from __future__ import annotations
@@ -26,11 +27,11 @@ from manager.store.codec import encode_transaction
 from manager.store.store import StateMachine, StateStore
 from manager.store.view import LiveView
 
-REVISION_GAP = 1_000_000_000  # entries
+REVISION_GAP = 1_000_000_000
 
 
 class RestoredState(msgspec.Struct, frozen=True):
-    """`state` is the first snapshot of the new log, at entry `index`."""
+    """Holds the restored cluster. `state` is the new log's first snapshot, at entry `index`."""
 
     cluster: Cluster
     index: int
@@ -38,7 +39,7 @@ class RestoredState(msgspec.Struct, frozen=True):
 
 
 async def capture_backup(store: StateStore, vault: Vault) -> tuple[Cluster, BackupContent]:
-    """All that was committed before the call, at one revision. Raises Unavailable."""
+    """Capture everything committed before the call, at a single revision. Raises Unavailable."""
     await store.barrier()
     revision, encode = store.capture_snapshot()
     cluster = _require_cluster(store.view())
@@ -49,7 +50,7 @@ async def capture_backup(store: StateStore, vault: Vault) -> tuple[Cluster, Back
 
 
 def build_restored_state(content: BackupContent, node_id: str, address: str) -> RestoredState:
-    """The state in which node `node_id`, which listens at `address`, goes on alone. Raises InvalidArgument. Takes long."""
+    """Build the state in which `node_id`, listening at `address`, is the only manager. Slow and blocking. Raises InvalidArgument."""
     machine = StateMachine()
     try:
         machine.restore(content.revision, content.state)
@@ -65,9 +66,9 @@ def build_restored_state(content: BackupContent, node_id: str, address: str) -> 
 
 def _restore_changes(view: View, vault: Vault, node_id: str, address: str) -> Iterable[Change]:
     cluster = _require_cluster(view)
-    if cluster.root_ca is None:  # of a node that was a cluster of its own
+    if cluster.root_ca is None:  # backup of a standalone node
         cluster = replace(initialize_ca(cluster, vault), implicit=False)
-    if vault.find_key(cluster.next_key) is None:  # the manager that was asked had not got it yet
+    if vault.find_key(cluster.next_key) is None:  # the manager that took the backup did not have it yet
         cluster = replace(cluster, next_key="")
     yield Put(removal.rotate_grant_salt(cluster))
     for node in view.all(Node):
@@ -80,7 +81,7 @@ def _restore_changes(view: View, vault: Vault, node_id: str, address: str) -> It
 
 
 def _require_cluster(view: View) -> Cluster:
-    """Raises InvalidArgument where there is none."""
+    """Return the Cluster object. Raises InvalidArgument if there is none."""
     cluster = next(iter(view.all(Cluster)), None)
     if cluster is None:
         raise InvalidArgument("the state holds no cluster")

@@ -1,4 +1,5 @@
-"""The cluster's certificate authority: roots, nodes' certificates, join tokens, and who may do what on the managers' TLS port.
+"""Implements the cluster's CA: root certificates and their rotation, node certificates, join tokens and access control on the TLS port.
 
-`cryptography` is imported by certificates.py alone, and that by those who sign or check: a cluster that nobody joins never does.
+The modules that need `cryptography` are imported only when a certificate is signed or verified, so a standalone node never loads
+them.
 """

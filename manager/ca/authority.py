@@ -1,7 +1,6 @@
-"""The cluster's roots: which one a cluster begins with, which one issues, and the certificates that it issues.
+"""Creates the cluster's root CA, and issues certificates from the active root.
 
-The state lies in the Cluster object; a root's key is in it sealed by the Vault. How one root takes over from another is
-rotation.py's work.
+The CA's state is stored in the Cluster object, with the root key encrypted by the vault. manager/ca/rotation.py replaces a root.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from manager.state.vault import Vault
 
 
 def initialize_ca(cluster: Cluster, vault: Vault) -> Cluster:
-    """`cluster` with its first root, which its spec may bring, and with join tokens. Raises InvalidArgument."""
+    """Return `cluster` with join tokens and its first root, which the spec may supply. Raises InvalidArgument."""
     root = new_root(cluster.spec.ca_config, vault)
     return replace(
         cluster,
@@ -36,9 +35,9 @@ def initialize_ca(cluster: Cluster, vault: Vault) -> Cluster:
 
 
 def new_root(config: CAConfig, vault: Vault) -> RootCA:
-    """The root that the spec brings, else one of the cluster's own. Raises InvalidArgument.
+    """Return the root that the spec supplies, or generate one. Raises InvalidArgument.
 
-    The spec's external CAs are those of the new root; one that does not tell its root has the one that is brought.
+    The spec's external CAs belong to the new root. An external CA without a root certificate is assumed to use the supplied one.
     """
     from manager.ca.roots import generate_root, validate_root
 
@@ -63,31 +62,31 @@ def seal_root(certificate: str, key: str, vault: Vault) -> RootCA:
 
 
 def unseal_root_key(root: RootCA, vault: Vault) -> str:
-    """The root's key, PEM; empty where only an external CA has it. Raises Unavailable."""
+    """Return the root's private key as PEM, or "" if only an external CA has it. Raises Unavailable."""
     return vault.unseal(root_key_seal_id(root.certificate), root.sealed_key).decode() if root.sealed_key else ""
 
 
 def storable_ca_config(config: CAConfig, root: RootCA) -> CAConfig:
-    """The part of a spec that stays one: the root that it brings is kept elsewhere, with its key sealed.
+    """Return the CA config to store in the spec, without the signing certificate and key, which are stored separately.
 
-    External CAs that do not tell their root have `root`.
+    External CAs without a root certificate are assigned `root`.
     """
     told = [replace(ca, ca_cert=ca.ca_cert or root.certificate) for ca in config.external_cas]
     return replace(config, signing_ca_cert="", signing_ca_key="", external_cas=told)
 
 
 def external_cas_for_root(config: CAConfig, root: str) -> list[ExternalCA]:
-    """External CAs that sign for the root (PEM)."""
+    """Return the external CAs that sign for the PEM certificate `root`."""
     return [ca for ca in config.external_cas if is_same_certificate(ca.ca_cert or root, root)]
 
 
 def is_same_certificate(one: str, other: str) -> bool:
-    """Whether two PEM texts begin with the same certificate. Raises InvalidArgument."""
+    """Return whether two PEM bundles start with the same certificate. Raises InvalidArgument."""
     return parse_pem_bundle(one)[0] == parse_pem_bundle(other)[0]
 
 
 def issuing_root(cluster: Cluster) -> RootCA:
-    """The root that issues now. Raises Unavailable where the cluster has none yet."""
+    """Return the root that currently issues certificates. Raises Unavailable if the cluster has none yet."""
     rotation = cluster.root_rotation
     if rotation is not None and rotation.issuing:
         return rotation.root
@@ -97,7 +96,7 @@ def issuing_root(cluster: Cluster) -> RootCA:
 
 
 def build_tls_info(trust: str, issuer: RootCA) -> TLSInfo:
-    """What nodes have to trust (PEM), and the root that issues their certificates."""
+    """Build the TLSInfo from the PEM roots that nodes must trust and the root that issues their certificates."""
     read = Certificate.from_pem(issuer.certificate)
     return TLSInfo(
         trust_root=trust,
@@ -109,9 +108,10 @@ def build_tls_info(trust: str, issuer: RootCA) -> TLSInfo:
 async def issue_certificate(
     cluster: Cluster, vault: Vault, csr: str, node: Peer, life: timedelta | None = None, names: Sequence[str] = ()
 ) -> str:
-    """A node's certificate with what leads to a root, PEM. Raises InvalidArgument, Unavailable.
+    """Issue a certificate for `node` and return its PEM chain. Raises InvalidArgument or Unavailable.
 
-    `life`: of one that is not a node's. An external CA has its own mind about it. `names`: see issue().
+    `life` overrides the node certificate lifetime, but an external CA ignores it. `names` are additional subject alternative
+    names.
     """
     root, config = issuing_root(cluster), cluster.spec.ca_config
     if remote := external_cas_for_root(config, root.certificate):
@@ -129,7 +129,7 @@ async def issue_certificate(
 
 
 async def probe_external_ca(cluster: Cluster, vault: Vault) -> None:
-    """That an external CA on which the cluster is going to depend signs. Raises Unavailable."""
+    """Verify that the external CA that the cluster is about to depend on can sign. Raises Unavailable."""
     root = cluster.root_rotation.root if cluster.root_rotation else issuing_root(cluster)
     remote = external_cas_for_root(cluster.spec.ca_config, root.certificate)
     if remote:
@@ -141,5 +141,5 @@ async def probe_external_ca(cluster: Cluster, vault: Vault) -> None:
 
 
 def root_key_seal_id(certificate: str) -> str:
-    """What a root's sealed key is bound to."""
+    """Return the associated data that binds an encrypted key to its root certificate."""
     return f"root-ca/{certificate_digest(parse_pem_bundle(certificate)[0]).hex()}"

@@ -1,7 +1,8 @@
-"""Nodes' certificates: issued for a CSR, and read back. Of a CSR only the key counts. Imported only by those who sign or check.
+"""Signs and inspects node certificates. Only the public key of a CSR is used. Import this module lazily.
 
-A node's certificate says CN = its id, OU = its role, O = its cluster, and is for a server and a client alike. Users' and those
-of nodes' APIs have roles that no node has: a user's is for a client alone, so that no server can show it, and an API's for a server.
+A node certificate has the node ID as CN, the role as OU and the cluster ID as O, and is valid for both server and client
+authentication. User and API certificates have roles that no node has. A user's is client-only, so that no server can present it,
+and an API's is server-only.
 """
 
 from __future__ import annotations
@@ -32,14 +33,14 @@ from common.users import SERVER_OU, USER_OU
 
 _SERVER, _CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
 _KEY_USAGE_BY_ROLE = {USER_OU: [_CLIENT], SERVER_OU: [_SERVER]}
-_ROLE_PREFIX = "shoal-"  # before the role, in OU and host names
+_ROLE_PREFIX = "shoal-"  # precedes the role in the OU and in hostnames
 _SUBJECT_OIDS = (NameOID.COMMON_NAME, NameOID.ORGANIZATIONAL_UNIT_NAME, NameOID.ORGANIZATION_NAME)
 
 
 def sign_csr(csr: str, node: Peer, life: timedelta, root: str, key: str, names: Sequence[str] = ()) -> str:
-    """A certificate for the CSR's key by `root`, good until `life` from now, or as long as the root. Raises InvalidArgument.
+    """Sign a certificate for the CSR's key, valid for `life` or until `root` expires. Raises InvalidArgument.
 
-    `names`: what else a server that shows it is called, addresses too.
+    `names` are additional DNS names or IP addresses.
     """
     authority, now = load_certificate(root), datetime.now(UTC)
     begin = max(now - BACKDATE, authority.not_valid_before_utc)
@@ -60,7 +61,7 @@ def _general_name(name: str) -> x509.GeneralName:
 
 
 def role_unit_name(role: str) -> str:
-    """The OU of a role, and the host name that its certificates are for."""
+    """Return the OU for a role, which is also a DNS name in that role's certificates."""
     return _ROLE_PREFIX + role
 
 
@@ -69,7 +70,7 @@ def host_names(node: Peer) -> list[str]:
 
 
 def csr_key(csr: str) -> ec.EllipticCurvePublicKey:
-    """The key that a CSR asks for, which signed it. Raises InvalidArgument."""
+    """Verify the CSR's signature and return its public key. Raises InvalidArgument."""
     try:
         request = x509.load_pem_x509_csr(csr.encode())
         valid, key = request.is_signature_valid, request.public_key()
@@ -85,12 +86,12 @@ def csr_key(csr: str) -> ec.EllipticCurvePublicKey:
 
 
 def matches_csr(chain: str, csr: str) -> bool:
-    """Whether the first certificate of `chain` is for the CSR's key."""
+    """Return whether the leaf certificate is for the CSR's key."""
     return public_key_to_der(public_key(load_certificate(chain))) == public_key_to_der(csr_key(csr))
 
 
 def allows_server_auth(chain: str) -> bool:
-    """Whether a server can show the first certificate of `chain`: also one that does not say what it is for."""
+    """Return whether the leaf certificate permits server authentication, which includes having no extended key usage."""
     try:
         return _SERVER in load_certificate(chain).extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     except x509.ExtensionNotFound:
@@ -98,7 +99,7 @@ def allows_server_auth(chain: str) -> bool:
 
 
 def has_exact_names(chain: str, names: Iterable[str]) -> bool:
-    """Whether a server that shows the first certificate of `chain` is called by these names, and by no others."""
+    """Return whether the leaf certificate's subject alternative names are exactly `names`."""
     try:
         found = load_certificate(chain).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
@@ -107,20 +108,20 @@ def has_exact_names(chain: str, names: Iterable[str]) -> bool:
 
 
 def is_usable_leaf(chain: str) -> bool:
-    """Whether the first certificate of `chain` has not ended, and can certify nobody else."""
+    """Return whether the leaf certificate is unexpired and is not a CA."""
     found = load_certificate(chain)
     return found.not_valid_after_utc > datetime.now(UTC) and not is_ca(found)
 
 
 def certificate_identity(chain: str) -> Peer:
-    """Whose node certificate the first one is, unchecked, as `peer()` reads it in a handshake. Raises InvalidArgument."""
+    """Return the identity in the leaf certificate's subject, as a TLS handshake reads it but unverified. Raises InvalidArgument."""
     subject = load_certificate(chain).subject
     texts = [[str(part.value) for part in subject.get_attributes_for_oid(kind)] or [""] for kind in _SUBJECT_OIDS]
     return Peer(texts[0][-1], texts[1][-1].removeprefix(_ROLE_PREFIX), texts[2][-1])
 
 
 def check_chain(chain: str, roots: str) -> None:
-    """That the first certificate of `chain` leads by the others to one of `roots`, whatever the time. Raises Forbidden, InvalidArgument."""
+    """Verify that the leaf certificate chains to one of `roots`, ignoring validity periods. Raises Forbidden or InvalidArgument."""
     present, *above = load_certificates(chain)
     trusted = load_certificates(roots)
     while not any(is_issued_by(present, root) for root in trusted):

@@ -1,6 +1,6 @@
-"""External CAs: certificates signed by a server that speaks cfssl's protocol, over TLS that its root certificate must prove.
+"""Requests certificates from an external CA that speaks the cfssl protocol, over TLS pinned to its root certificate.
 
-One POST of a JSON sign request; the answer is checked as if anybody had sent it: key, names, and the way to the root.
+Each request is one JSON POST. The response is untrusted, so its key, names and chain are all verified.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from common.model.node import ExternalCA
 from common.reasons import describe_request_error
 from common.users import USER_OU
 
-REQUEST_TIMEOUT = 10.0  # seconds, of one request
-MAX_RESPONSE_BYTES = 1 << 20  # bytes of an answer
+REQUEST_TIMEOUT = 10.0  # seconds
+MAX_RESPONSE_BYTES = 1 << 20
 CLIENT_PROFILE = "client"
 
 
@@ -40,7 +40,7 @@ class _SignResponse(msgspec.Struct):
 async def sign_with_external_ca(
     authorities: Sequence[ExternalCA], root: str, csr: str, node: Peer, names: Sequence[str] = ()
 ) -> str:
-    """The node's certificate, PEM, by the first of the authorities that signs. Raises Unavailable with all their reasons."""
+    """Return the PEM certificate from the first CA that signs the CSR. Raises Unavailable with the error of every CA."""
     reasons = []
     for authority in authorities:
         try:
@@ -55,7 +55,7 @@ async def sign_with_external_ca(
 
 
 def encode_sign_request(csr: str, node: Peer, names: Sequence[str] = ()) -> bytes:
-    """cfssl's sign request. Its server uses its default profile where it has none of the name that users' certificates ask for."""
+    """Encode a cfssl sign request. User certificates request `CLIENT_PROFILE`; a server without it uses its default profile."""
     from manager.ca.certificates import host_names, role_unit_name
 
     subject = {"CN": node.node_id, "names": [{"O": node.cluster_id, "OU": role_unit_name(node.role)}]}

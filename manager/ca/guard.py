@@ -1,7 +1,8 @@
-"""Who may do what on a manager's TLS port: nodes by their certificates, and only as long as the store knows them.
+"""Authorizes requests on a manager's TLS port by the node's certificate and its current record in the store.
 
-Each request is checked against the store, so a removed node is out at once; what it has open is cut. A manager that is
-behind asks the others before it turns somebody away, except among the managers' group itself, by which it catches up.
+Every request is checked, so a removed node loses access immediately and its open connections are aborted. A manager syncs with
+the leader before it rejects a request, in case it is lagging. Raft traffic has more lenient rules, because a lagging manager
+needs it to catch up.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from manager.store.base import ObjectChange, Store, View
 
 SESSION_PATH, RAFT_STREAM_PATH, RAFT_SNAPSHOT_PATH = "/shoal/v1/session", "/shoal/v1/raft", "/shoal/v1/raft/snapshot"
 PUBLIC_PATHS = frozenset({ROOTS_PATH, JOIN_PATH, RENEW_EXPIRED_PATH})
+# all other paths are for managers only
 NODE_PATHS = (
     frozenset(
         {
@@ -36,13 +38,13 @@ NODE_PATHS = (
         }
     )
     | registry.NODE_PATHS
-)  # all else is for managers
+)
 RAFT_PATHS = frozenset({RAFT_STREAM_PATH, RAFT_SNAPSHOT_PATH})
 PEER_KEY: web.RequestKey[Peer] = web.RequestKey("peer", Peer)
 
 
 def path_audience(path: str) -> str:
-    """For whom the path is, as docs/security.md has it."""
+    """Return which callers may use the path, in the terms of docs/security.md."""
     return "anybody" if path in PUBLIC_PATHS else "nodes" if path in NODE_PATHS else "managers"
 
 
@@ -53,12 +55,12 @@ class _OpenRequest(NamedTuple):
 
 
 class PeerAuthorizer:
-    """`check` is the port's middleware; `run` cuts what removed nodes have open, for as long as the port is served."""
+    """Guards the TLS port. `check` is the middleware, and `run` aborts the open requests of removed or demoted nodes."""
 
     def __init__(self, store: Store, cluster_id: str) -> None:
         self._store = store
         self._cluster_id = cluster_id
-        self._open_requests: dict[int, _OpenRequest] = {}  # by the request's identity
+        self._open_requests: dict[int, _OpenRequest] = {}  # by id(request)
 
     @web.middleware
     async def check(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
@@ -84,7 +86,7 @@ class PeerAuthorizer:
                     one.request.transport.abort()
 
     async def _authorize(self, peer: Peer, path: str) -> None:
-        """Raises Forbidden, and Unavailable where this manager cannot tell."""
+        """Raise Forbidden if the peer may not use the path, or Unavailable if this manager cannot determine that."""
         if self._denial_reason(peer, path) is None:
             return
         await self._store.barrier()
@@ -93,7 +95,7 @@ class PeerAuthorizer:
             raise Forbidden(refusal, ("node", peer.node_id))
 
     def _denial_reason(self, peer: Peer, path: str) -> str | None:
-        """Why the peer may not, as far as this manager knows."""
+        """Return the reason to deny the peer according to the local view, or None."""
         if peer.cluster_id != self._cluster_id:
             return f"node {peer.node_id} is of another cluster"
         view = self._store.view()
@@ -109,10 +111,10 @@ class PeerAuthorizer:
         return None
 
     def _may_be_new_manager(self, peer: Peer, node: Node | None) -> bool:
-        """In the managers' group a member that is behind has to listen to managers that it does not know as such yet.
+        """Return whether the peer may be a manager that this lagging member does not know as one yet.
 
-        The certificate says that the node is one, and what is known here may only be older than that. It begins before it was
-        issued: so one from before a demotion is never taken for one from after it.
+        The certificate claims the manager role, and the local view may be older than the certificate. Its validity is backdated,
+        so a certificate issued before a demotion is never mistaken for a later one.
         """
         if node is None:
             removed = [id for cluster in self._store.view().all(Cluster) for id in cluster.removed_nodes]
@@ -129,21 +131,21 @@ class PeerAuthorizer:
 
 
 def is_manager_request(request: web.Request, view: View) -> bool:
-    """Whether a manager asks; so does the own node, on the UNIX socket."""
+    """Return whether the caller is a manager or the local node on the UNIX socket."""
     peer = request.get(PEER_KEY)
     node = view.get(Node, peer.node_id) if peer is not None else None
     return peer is None or (peer.role == "manager" and node is not None and removal.effective_role(node) == "manager")
 
 
 def check_node_identity(request: web.Request, node_id: str) -> None:
-    """A node speaks for itself alone. Raises Forbidden; the own node, on the UNIX socket, may all."""
+    """Raise Forbidden if a node acts for another node. The local node on the UNIX socket is exempt."""
     peer = request.get(PEER_KEY)
     if peer is not None and peer.node_id != node_id:
         raise Forbidden(f"node {peer.node_id} cannot ask for node {node_id}", ("node", peer.node_id))
 
 
 def _may_revoke_access(change: ObjectChange) -> bool:
-    """Whether a node was removed, or is a manager no more."""
+    """Return whether a node was removed or its role changed."""
     before, after = change.before, change.after
     if not isinstance(before, Node):
         return False

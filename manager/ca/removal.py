@@ -1,7 +1,7 @@
-"""Which role a node has with the managers, and nodes that were removed: their certificates are good for nothing at once.
+"""Determines a node's effective role, and revokes the certificates of removed nodes immediately.
 
-A node is known by its Node object. Only a manager that is behind cannot tell a node that it has not heard of yet from one
-that was removed: for it the Cluster object remembers those, as long as their certificates would be good.
+A node is authorized by the existence of its Node object. A lagging manager cannot distinguish a new node from a removed one, so
+the Cluster object lists removed nodes until their certificates expire.
 """
 
 from __future__ import annotations
@@ -16,22 +16,18 @@ from common.model.node import CAConfig
 from manager.store.base import Change, Delete, Put, View
 
 REMOVAL_RETENTION = timedelta(hours=1)
-ASSUMED_CERT_LIFETIME = timedelta(
-    seconds=CAConfig().node_cert_expiry // SECOND
-)  # of a certificate whose end nobody noted
-MAX_PARTITION_TIME = timedelta(
-    days=30
-)  # so long a manager that is out of touch may renew a node that the others removed
+ASSUMED_CERT_LIFETIME = timedelta(seconds=CAConfig().node_cert_expiry // SECOND)  # if no expiry was recorded
+MAX_PARTITION_TIME = timedelta(days=30)  # how long a partitioned manager might still renew a removed node
 SALT_SIZE = 16  # bytes
 
 
 def effective_role(node: Node) -> str:
-    """What the node's certificate should say: manager as long as it is wanted as one, or still in the managers' group."""
+    """Return the role for the node's certificate: manager if the spec requests it or the node is still in the consensus group."""
     return "manager" if node.spec.role == "manager" or node.manager_status is not None else "worker"
 
 
 def node_removal_changes(view: View, *nodes: Node) -> list[Change]:
-    """What removes the nodes from the cluster, with all that they may do."""
+    """Return the changes that delete the nodes and revoke their access."""
     cluster = next(iter(view.all(Cluster)), None)
     for node in nodes:
         cluster = cluster and _record_removal(cluster, node, view.now)
@@ -39,12 +35,12 @@ def node_removal_changes(view: View, *nodes: Node) -> list[Change]:
 
 
 def recently_removed_ids(cluster: Cluster, since: datetime) -> list[str]:
-    """Ids of the nodes that were removed since then, the last one last. They are remembered for an hour."""
+    """Return the IDs of the nodes removed since `since`, oldest first. Removal times are retained for an hour."""
     return sorted((id for id, at in cluster.removed_at.items() if at >= since), key=cluster.removed_at.__getitem__)
 
 
 def rotate_grant_salt(cluster: Cluster) -> Cluster:
-    """With new keys for grants, which nobody knows who is no manager any more."""
+    """Return `cluster` with a new salt for the grant keys, so that former managers do not know them."""
     return replace(cluster, grant_salt=os.urandom(SALT_SIZE))
 
 
@@ -59,8 +55,7 @@ def _record_removal(cluster: Cluster, node: Node, now: datetime) -> Cluster:
 
 
 def _latest_cert_expiry(cluster: Cluster, node: Node, now: datetime) -> datetime:
-    """When the last certificate of the node is over: also one that it was given a moment ago, and has not been noted, or will be given
-    by a manager that does not know yet."""
+    """Return the latest possible expiry of the node's certificates, including unrecorded ones and any that a stale manager may issue."""
     life = timedelta(seconds=(cluster.spec.ca_config.node_cert_expiry or CAConfig().node_cert_expiry) // SECOND)
     noted = now + ASSUMED_CERT_LIFETIME if node.certified_until == EPOCH else node.certified_until
     return max(noted, now + life + MAX_PARTITION_TIME)

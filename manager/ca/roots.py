@@ -1,4 +1,4 @@
-"""Root certificates: made, checked where a user brings one, and one signed by another. Imported only by those who sign."""
+"""Generates, validates and cross-signs root certificates. Import this module lazily."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ ROOT_LIFETIME = timedelta(days=20 * 365)
 
 
 def generate_root() -> tuple[str, str]:
-    """A root certificate and its key, PEM. Each has a name of its own, so that nobody takes one for another."""
+    """Generate a root certificate and its key as PEM. Each root has a unique subject, so that roots cannot be confused."""
     key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"shoal-ca-{secrets.token_hex(4)}")])
     builder = certificate_builder(name, key.public_key(), (now - BACKDATE, now + ROOT_LIFETIME), path_length=1)
@@ -37,7 +37,7 @@ def generate_root() -> tuple[str, str]:
 
 
 def validate_root(text: str, key: str = "") -> str:
-    """A user's root as this cluster keeps it. Raises InvalidArgument where it is none, or `key` is not its own."""
+    """Validate a user-supplied root and return it as normalized PEM. Raises InvalidArgument if it is invalid or `key` does not match."""
     root = load_certificate(text)
     if root.subject != root.issuer or not is_ca(root) or not is_issued_by(root, root):
         raise InvalidArgument("invalid CA certificate: a root is needed, signed by itself and with CA:TRUE")
@@ -51,7 +51,7 @@ def validate_root(text: str, key: str = "") -> str:
 
 
 def cross_sign(text: str, by: str, key: str) -> str:
-    """The root `text` signed by the root `by` with its key, so that who trusts only that one finds the way."""
+    """Sign the root `text` with the root `by` and its `key`, so that peers that trust only `by` can verify the chain."""
     root, older = load_certificate(text), load_certificate(by)
     life = (root.not_valid_before_utc, min(root.not_valid_after_utc, older.not_valid_after_utc))
     builder = certificate_builder(

@@ -1,11 +1,13 @@
-"""One root takes over from another without downtime: what each step makes of the Cluster object. Pure but for the new root itself.
+"""Rotates the root CA without downtime.
 
-1. All nodes learn of the new root and trust both; the old one still issues.
-2. The new root issues, and nodes renew their certificates. A certificate comes with the new root signed by the old one, so
-   that a node that missed step 1, or joins by a token of the old root, finds the way.
-3. Once every node has a certificate by the new root, the old one is dropped, and new join tokens pin the new one.
+Each step is a function of the Cluster object, and is pure except for creating the new root.
 
-When a step is over is the root-rotation loop's to see (manager/loops/root_rotation.py).
+1. All nodes receive the new root and trust both. The old root still issues certificates.
+2. The new root issues certificates, and nodes renew theirs. Each chain includes the new root cross-signed by the old one, for
+   nodes that missed step 1 or join with an old token.
+3. Once every node has a certificate from the new root, the old root is dropped and the join tokens pin the new one.
+
+manager/loops/root_rotation.py decides when each step is complete.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ from manager.state.vault import Vault
 
 
 def apply_cluster_spec(cluster: Cluster, spec: ClusterSpec, vault: Vault) -> Cluster:
-    """`cluster` with a user's new spec, on the way to another root where that asks for it. Raises InvalidArgument, Conflict."""
+    """Return `cluster` with a new spec, starting a root rotation if the spec requests one. Raises InvalidArgument or Conflict."""
     config, changed = spec.ca_config, replace(cluster, spec=spec)
     if cluster.root_ca is None:
         if _requests_rotation(cluster, config) or config.external_cas or config.signing_ca_key:
@@ -78,7 +80,7 @@ def _apply_rotation_request(cluster: Cluster, config: CAConfig, vault: Vault) ->
 
 
 def start_rotation(cluster: Cluster, root: RootCA, vault: Vault) -> Cluster:
-    """Step 1, towards `root`. Raises InvalidArgument where it cannot be told from the present one."""
+    """Perform step 1 of a rotation to `root`. Raises InvalidArgument if it has the same subject as the current root."""
     present = cluster.root_ca
     assert present is not None
     if Certificate.from_pem(present.certificate).subject == Certificate.from_pem(root.certificate).subject:
@@ -90,7 +92,7 @@ def start_rotation(cluster: Cluster, root: RootCA, vault: Vault) -> Cluster:
 
 
 def _cross_signed(root: RootCA, by: RootCA, vault: Vault) -> RootCA:
-    """`root` signed by the other one too, where its key is here."""
+    """Return `root` cross-signed by `by`, if the cluster has that root's key."""
     key = unseal_root_key(by, vault)
     if not key:
         return replace(root, cross_signed="")
@@ -100,7 +102,7 @@ def _cross_signed(root: RootCA, by: RootCA, vault: Vault) -> RootCA:
 
 
 def _revert_rotation(cluster: Cluster, vault: Vault) -> Cluster:
-    """Back to the present root: before the new one issued at once, else by the same steps the other way round."""
+    """Revert to the current root: immediately if the new root is not issuing yet, and otherwise by rotating in reverse."""
     present, rotation = cluster.root_ca, cluster.root_rotation
     assert present is not None
     assert rotation is not None
@@ -116,7 +118,7 @@ def _revert_rotation(cluster: Cluster, vault: Vault) -> Cluster:
 
 
 def trusts_all_roots(cluster: Cluster, node: Node) -> bool:
-    """Whether the node says that it trusts all that it has to."""
+    """Return whether the node reports that it trusts all required roots."""
     told = node.description.tls_info
     if told is not None and told.trust_root == cluster.tls_info.trust_root:
         return True
@@ -124,12 +126,12 @@ def trusts_all_roots(cluster: Cluster, node: Node) -> bool:
         return told is not None and set(parse_pem_bundle(cluster.tls_info.trust_root)) <= set(
             parse_pem_bundle(told.trust_root)
         )
-    except InvalidArgument:  # a node may tell anything
+    except InvalidArgument:  # the node's report is untrusted input
         return False
 
 
 def switch_issuer(cluster: Cluster) -> Cluster:
-    """Step 2."""
+    """Perform step 2: start issuing certificates from the new root."""
     rotation = cluster.root_rotation
     assert rotation is not None
     trust = build_tls_info(cluster.tls_info.trust_root, rotation.root)
@@ -137,7 +139,7 @@ def switch_issuer(cluster: Cluster) -> Cluster:
 
 
 def must_renew(cluster: Cluster, node: Node) -> bool:
-    """Whether the node has to take a certificate by the new root now."""
+    """Return whether the node needs a certificate from the new root now."""
     rotation = cluster.root_rotation
     if rotation is None or not rotation.issuing:
         return False
@@ -146,7 +148,7 @@ def must_renew(cluster: Cluster, node: Node) -> bool:
 
 
 def finish_rotation(cluster: Cluster) -> Cluster:
-    """Step 3. The join tokens pin the new root from now on."""
+    """Perform step 3: drop the old root. The join tokens then pin the new one."""
     assert cluster.root_rotation is not None
     root, config = replace(cluster.root_rotation.root, cross_signed=""), cluster.spec.ca_config
     return replace(
@@ -161,7 +163,7 @@ def finish_rotation(cluster: Cluster) -> Cluster:
 
 
 def _check_external_cas(cluster: Cluster) -> None:
-    """An external CA that nothing is ever asked of is a mistake."""
+    """Reject external CAs that belong to neither root, because they would never be used."""
     config, rotation = cluster.spec.ca_config, cluster.root_rotation
     roots = [root for root in (cluster.root_ca, rotation.root if rotation else None) if root is not None]
     used = [ca for root in roots for ca in external_cas_for_root(config, root.certificate)]
@@ -174,11 +176,11 @@ def _check_external_cas(cluster: Cluster) -> None:
 
 
 def desired_key_digest(cluster: Cluster) -> str:
-    """The digest of the key that managers should have; empty: the first one, which all have."""
+    """Return the digest of the cluster key that managers should have, or "" for the initial key, which they all have."""
     return cluster.next_key or cluster.key
 
 
 def managers_missing_next_key(cluster: Cluster, nodes: Iterable[Node]) -> list[Node]:
-    """Managers without which the next key does not take over. One that is down gets it when it comes back."""
+    """Return the managers that must still receive the next cluster key before it is activated. One that is down gets it on its return."""
     managers = [node for node in nodes if removal.effective_role(node) == "manager" and node.status.state != "down"]
     return [node for node in managers if cluster.next_key not in node.description.known_keys]

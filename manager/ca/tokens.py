@@ -1,6 +1,6 @@
-"""Join tokens of a cluster: a secret for each role, which the store holds sealed, and the digest of the root that they pin.
+"""Builds join tokens from a per-role secret, which is stored encrypted, and the digest of the root certificate.
 
-So a change of root changes the tokens with it, and who reads the store, or an etcd below it, joins by nothing that is there.
+Rotating the root therefore changes the tokens, and read access to the store or to etcd is not enough to join.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ JOIN_ROLES = ("worker", "manager")
 
 
 def rotate_join_secrets(secrets: JoinSecrets, vault: Vault, *roles: str) -> JoinSecrets:
-    """With new secrets for the roles."""
+    """Return `secrets` with new values for the given roles."""
     return replace(secrets, **{role: vault.seal(join_secret_seal_id(role), object_id().encode()) for role in roles})
 
 
 def build_join_tokens(cluster: Cluster, vault: Vault) -> JoinTokens:
-    """In the clear; empty where the cluster has no root yet. Raises Unavailable where the vault does not open them."""
+    """Return the plaintext tokens, which are empty until the cluster has a root. Raises Unavailable if decryption fails."""
     if cluster.root_ca is None:
         return JoinTokens()
     root, secrets = cluster.root_ca.certificate, cluster.join_secrets
@@ -38,7 +38,7 @@ def build_join_tokens(cluster: Cluster, vault: Vault) -> JoinTokens:
 
 
 def role_for_token(token: str, known: JoinTokens) -> str | None:
-    """The role that a token gives; None where it is not one of the cluster's. Takes as long whatever the token is."""
+    """Return the role that a token grants, or None if it is invalid. The comparison takes constant time."""
     given = token.strip().encode()
     worker = hmac.compare_digest(given, known.worker.encode())
     manager = hmac.compare_digest(given, known.manager.encode())
@@ -48,5 +48,5 @@ def role_for_token(token: str, known: JoinTokens) -> str | None:
 
 
 def join_secret_seal_id(role: str) -> str:
-    """What a secret is bound to."""
+    """Return the associated data that binds an encrypted join secret to its role."""
     return f"join-token/{role}"

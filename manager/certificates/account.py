@@ -1,4 +1,4 @@
-"""What is known of the authority without asking it. `authority` does that: its libraries are large, and most clusters never need them."""
+"""ACME types that do not depend on the client libraries, which are large and which most clusters never need."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from msgspec import Struct
 
 from common.errors import Unavailable
 
-TxtRecord = tuple[str, str]  # name and value of a TXT record in DNS
+TxtRecord = tuple[str, str]  # (name, value)
 
 
 class AcmeError(Unavailable):
-    """With what the authority said. `names` could not be proved; nothing is to be asked before `until`."""
+    """An ACME operation failed. `names` are the hostnames that failed validation, and `until` is the earliest time to retry."""
 
     def __init__(self, text: str, names: Sequence[str] = (), until: datetime | None = None) -> None:
         super().__init__(text)
@@ -21,7 +21,7 @@ class AcmeError(Unavailable):
 
 
 class AcmeAccount(Struct, frozen=True):
-    """`key`: PEM. `roots`: certificates of the authority's own server, where no browser knows them."""
+    """An ACME account. `key` is PEM. `roots` verify the CA's own server if it is not publicly trusted."""
 
     directory: str
     key: bytes

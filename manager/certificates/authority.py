@@ -1,6 +1,6 @@
-"""The authority, by the library `acme`: accounts, orders and renewal. Everything here blocks: call it in a thread.
+"""ACME client built on the `acme` library. Requests block, so make them in a thread.
 
-An order is JSON between its steps, so another manager can go on with it.
+Orders are serialized as JSON between steps, so that another manager can resume them.
 """
 
 from __future__ import annotations
@@ -27,19 +27,19 @@ from common.identity.building import load_certificate, private_key_to_pem
 from common.version import VERSION
 from manager.certificates.account import AcmeAccount, AcmeError, TxtRecord
 
-VALIDATION_TIMEOUT = timedelta(minutes=3)  # for all names of an order
-REQUEST_TIMEOUT = 30  # seconds for each request
+VALIDATION_TIMEOUT = timedelta(minutes=3)  # for all hostnames of an order
+REQUEST_TIMEOUT = 30  # seconds
 MAX_NONCE_RETRIES = 5
 _RETRY_AFTER_PATTERN = re.compile(r"retry after (\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d) UTC", re.IGNORECASE)
 
 
 def generate_key() -> bytes:
-    """PEM, for an account or a certificate."""
+    """Generate a PEM private key for an account or a certificate."""
     return private_key_to_pem(ec.generate_private_key(ec.SECP256R1())).encode()
 
 
 def thumbprint(key: bytes) -> str:
-    """What an account proves names with by HTTP: TOKEN.THUMBPRINT is the answer to each question (RFC 8555, 8.3)."""
+    """Return the account key's thumbprint. The response to an HTTP-01 challenge is TOKEN.THUMBPRINT (RFC 8555, 8.3)."""
     return b64encode(_load_jwk(key).thumbprint()).decode()
 
 
@@ -50,7 +50,7 @@ def _load_jwk(key: bytes) -> JWKEC:
 
 
 class _NonceRetryingNetwork(client.ClientNetwork):
-    """The library tries once more where a server does not know a nonce any more; one behind several machines may say so a few times."""
+    """Retries badNonce errors more than the library's single time, because a load-balanced CA may reject several nonces in a row."""
 
     def post(self, *args: Any, **options: Any) -> requests.Response:
         for _ in range(MAX_NONCE_RETRIES):
@@ -64,7 +64,7 @@ class _NonceRetryingNetwork(client.ClientNetwork):
 
 @contextmanager
 def _open_client(account: AcmeAccount) -> Iterator[client.ClientV2]:
-    """Raises Refused for all that goes wrong meanwhile."""
+    """Yield an ACME client, and convert errors raised in the block to AcmeError."""
     known = messages.RegistrationResource(uri=account.url, body=messages.Registration()) if account.url else None
     net = _NonceRetryingNetwork(
         _load_jwk(account.key), known, ES256, user_agent=f"shoal/{VERSION}", timeout=REQUEST_TIMEOUT
@@ -105,7 +105,7 @@ def _convert_validation_error(error: errors.ValidationError) -> AcmeError:
 
 
 def register_account(account: AcmeAccount, email: str, binding: str, binding_key: str) -> str:
-    """The account's URL, of a new one or of the one that the key has already. `binding` is an account outside of ACME."""
+    """Register the account, or look it up by its key, and return its URL. `binding` is the key ID of an external account binding."""
     with _open_client(account) as acme:
         bound: dict[str, Any] = {}
         if binding:
@@ -121,7 +121,7 @@ def register_account(account: AcmeAccount, email: str, binding: str, binding_key
 
 
 def create_order(account: AcmeAccount, names: Sequence[str], key: bytes, profile: str) -> str:
-    """A new order. `key` is the certificate's."""
+    """Place an order and return it as JSON. `key` is the certificate's private key."""
     private = serialization.load_pem_private_key(key, None)
     assert isinstance(private, ec.EllipticCurvePrivateKey)
     alternatives = x509.SubjectAlternativeName([x509.DNSName(name) for name in names])
@@ -132,8 +132,10 @@ def create_order(account: AcmeAccount, names: Sequence[str], key: bytes, profile
 
 
 def complete_order(account: AcmeAccount, order: str, publish: Callable[[Sequence[TxtRecord]], None] | None) -> str:
-    """Prove all names and return the certificate's chain. By HTTP, every node answers by itself; where there is `publish`, it puts
-    records into DNS instead."""
+    """Complete the order's challenges and return the certificate chain.
+
+    Use DNS-01 if `publish` is given to create the TXT records. Otherwise use HTTP-01, which every node answers automatically.
+    """
     with _open_client(account) as acme:
         given = messages.OrderResource.json_loads(order)
         open_ones = [
@@ -162,7 +164,7 @@ def _dns01_record(one: messages.AuthorizationResource, challenge: messages.Chall
 
 
 def validity_period(chain: str) -> tuple[datetime, datetime]:
-    """When it begins and ends. Raises Refused."""
+    """Return the certificate's notBefore and notAfter times. Raises AcmeError."""
     try:
         found = load_certificate(chain)
     except InvalidArgument:
@@ -171,7 +173,7 @@ def validity_period(chain: str) -> tuple[datetime, datetime]:
 
 
 def suggested_renewal_time(account: AcmeAccount, chain: str) -> datetime | None:
-    """When the authority wants the certificate to be renewed; None where it does not say."""
+    """Return the renewal time that the CA suggests (ARI), or None if there is none."""
     with _open_client(account) as acme:
         at, _ = acme.renewal_time(chain.encode())
         return None if at is None else at if at.tzinfo else at.replace(tzinfo=UTC)

@@ -1,4 +1,4 @@
-"""The leader gets certificates when services need them, and renews them. Another leader goes on where this one ended."""
+"""Issues and renews certificates on the leader. After a leader change, the new leader resumes from the store."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from manager.certificates.noting import commit_with_retry, update_certificate
 from manager.dispatcher.web import affected_ids
 from manager.store.base import ObjectChange
 
-BATCH_DELAY = 2.0  # seconds: names that come so soon after each other share a certificate
-POLL_INTERVAL = 3600.0  # seconds between two looks at the clock, which may have been set
+BATCH_DELAY = 2.0  # seconds; hostnames added within this window share a certificate
+POLL_INTERVAL = 3600.0  # maximum seconds between checks, in case the clock is adjusted
 MAX_CONCURRENT_ORDERS = 3
-ARI_CHECK_INTERVAL = 6 * 3600.0  # seconds between two questions when a certificate should be renewed (RFC 9773)
-ISSUING_MODULE = "manager.certificates.issuing"  # imported with the first certificate: its libraries take 20 MB
+ARI_CHECK_INTERVAL = 6 * 3600.0  # seconds between renewal information requests (RFC 9773)
+ISSUING_MODULE = "manager.certificates.issuing"  # imported on first use: its libraries take 20 MB
 
 log = structlog.get_logger()
 
 
 class CertificateController:
-    """`run()` for as long as the manager runs."""
+    """Keeps certificates issued while this manager is the leader. `run()` runs for the lifetime of the manager."""
 
     def __init__(self, context: Context) -> None:
         self._store = context.store
@@ -58,7 +58,7 @@ class CertificateController:
                 await self._reconcile_and_wait(group, under_way)
 
     async def _reconcile_and_wait(self, group: asyncio.TaskGroup, under_way: dict[str, asyncio.Task[None]]) -> None:
-        """Begin what is due, then wait for the next."""
+        """Start the orders and ARI checks that are due, then wait for the next deadline or change."""
         self._changed.clear()
         pause = POLL_INTERVAL
         if any(wanted.reconcile_certificates(self._store.view())):
@@ -94,11 +94,11 @@ class CertificateController:
     async def _check_renewal_info(self, certificate: WebCertificate) -> None:
         async with self._order_slots:
             issuing = await asyncio.to_thread(import_module, ISSUING_MODULE)
-            with suppress(ShoalError):  # it is renewed when it was planned
+            with suppress(ShoalError):  # on failure, keep the planned renewal time
                 await issuing.advise(self._store, self._vault, certificate)
 
     async def _obtain_certificate(self, id: str) -> None:
-        """What comes of it stands in the store. What this manager itself lacks is tried again soon."""
+        """Order a certificate and record the outcome in the store. Errors local to this manager are retried after a short delay."""
         async with self._order_slots:
             view = self._store.view()
             certificate = view.get(WebCertificate, id)
@@ -123,7 +123,7 @@ class CertificateController:
 
 
 def _has_node_support_changed(changed: ObjectChange) -> bool:
-    """Whether managers may know of certificates by now: nothing is written that one of an earlier release could not read."""
+    """Return whether a node's role or features changed, which may mean that all managers can now read certificate records."""
     known = [
         (one.spec.role, one.description.task_fields) for one in (changed.before, changed.after) if isinstance(one, Node)
     ]

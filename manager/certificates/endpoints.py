@@ -1,4 +1,4 @@
-"""How the cluster gets certificates for web addresses, and whom its proxies trust. For admins; secrets are never shown."""
+"""Admin endpoints for the ACME settings and the proxy's trusted networks. Secrets are never returned."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ LABEL_FORMATS = ("", "traefik")
 
 
 class WebSettingsRequest(Spec, frozen=True, kw_only=True):
-    """What is None stays as it is. `binding_key` as the authority gave it, in base64url; `dns_settings` belong to `dns`."""
+    """A request to update the web settings. Fields that are None are left unchanged.
+
+    `binding_key` is in base64url, as issued by the CA. `dns_settings` configures the provider `dns`.
+    """
 
     directory: str | None = None
     roots: str | None = None
@@ -83,7 +86,7 @@ class WebSettingsApi(Endpoints):
         return await self._commit_and_respond(build)
 
     async def renew(self, request: web.Request) -> web.Response:
-        """The certificate for a name, now."""
+        """Schedule the certificate that covers a hostname for immediate renewal."""
         name = request.query.get("name", "").strip().lower()
 
         def build(view: View) -> tuple[Sequence[Change], None]:
@@ -98,7 +101,7 @@ class WebSettingsApi(Endpoints):
 
 
 def _apply_settings(config: WebConfig, wish: WebSettingsRequest, vault: Vault) -> WebConfig:
-    """Another authority, or another account there, means a new one of the cluster's."""
+    """Apply the request to `config`. Changing the CA or the external account binding discards the ACME account."""
     plain: dict[str, Any] = {
         name: value
         for name in ("directory", "roots", "email", "profile", "binding", "dns", "trusted", "proxy_protocol")
@@ -121,13 +124,13 @@ def _apply_settings(config: WebConfig, wish: WebSettingsRequest, vault: Vault) -
 
 
 def _check_settings(wish: WebSettingsRequest) -> None:
-    """Raises InvalidArgument."""
+    """Raise InvalidArgument if the requested settings are invalid."""
     if wish.directory and not wish.directory.startswith("https://"):
         raise InvalidArgument(
             f"invalid authority {wish.directory!r}: the address of its directory begins with https://"
         )
     if wish.roots:
-        from cryptography import x509  # a cluster at rest does without
+        from cryptography import x509  # imported lazily to save memory
 
         try:
             x509.load_pem_x509_certificates(wish.roots.encode())

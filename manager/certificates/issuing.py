@@ -1,4 +1,4 @@
-"""From names to a certificate: the cluster's account, an order, the proofs. Each step stands in the store before the next one."""
+"""Runs the ACME flow: register an account, place an order and complete it. Each step is committed before the next starts."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ from manager.state.vault import Vault
 from manager.store.base import Put, Store
 
 MIN_RENEWAL_ADVANCE = timedelta(days=1)
-THUMBPRINT_PROPAGATION_DELAY = 3.0  # seconds until all nodes know by what names are proved
+THUMBPRINT_PROPAGATION_DELAY = 3.0  # seconds for a new thumbprint to reach all nodes
 
 log = structlog.get_logger()
 
 
 class PendingOrder(msgspec.Struct, frozen=True):
-    """What is kept of one that is under way. `key`: of the certificate to come."""
+    """A pending ACME order. `text` is the order as JSON, and `key` is the new certificate's private key."""
 
     names: list[str]
     text: str
@@ -41,7 +41,7 @@ class PendingOrder(msgspec.Struct, frozen=True):
 
 
 async def issue(store: Store, vault: Vault, certificate: WebCertificate, names: list[str]) -> None:
-    """Raises Refused, and other ShoalErrors where this manager lacks something."""
+    """Obtain a certificate for `names` and store it. Raises AcmeError, or another ShoalError for failures local to this manager."""
     account = await _ensure_account(store, vault)
     known = get_web_config(store.view())
     order = _load_pending_order(vault, certificate, names)
@@ -60,14 +60,13 @@ async def issue(store: Store, vault: Vault, certificate: WebCertificate, names: 
 
 
 async def advise(store: Store, vault: Vault, certificate: WebCertificate) -> None:
-    """Ask when it should be renewed: an authority that has to revoke it wants that sooner. Raises Refused."""
+    """Renew earlier if the CA's renewal information requests it, as it does before a revocation. Raises AcmeError."""
     known = get_web_config(store.view())
     if not known.account:
         return
     at = await asyncio.to_thread(authority.suggested_renewal_time, _load_account(vault, known), certificate.chain)
-    if (
-        at is not None and at < certificate.renew_at - MIN_RENEWAL_ADVANCE
-    ):  # each answer is another moment of the same days
+    # each response gives a different time within the same window
+    if at is not None and at < certificate.renew_at - MIN_RENEWAL_ADVANCE:
         log.info("a certificate is renewed sooner", names=certificate.spec.names, at=f"{at:%Y-%m-%d %H:%M} UTC")
         await update_certificate(store, certificate.id, lambda one: [Put(replace(one, renew_at=at))])
 
@@ -82,17 +81,20 @@ def _load_pending_order(vault: Vault, certificate: WebCertificate, names: list[s
 def _complete_order(
     account: AcmeAccount, order: PendingOrder, dns: tuple[str, Mapping[str, str]] | None
 ) -> tuple[str, datetime | None]:
-    """Blocking. The chain, and when the authority wants it to be renewed."""
+    """Complete the order, and return the chain and the suggested renewal time. This blocks."""
     with challenge_publisher(*dns) if dns else nullcontext() as publish:
         chain = authority.complete_order(account, order.text, publish)
     try:
         return chain, authority.suggested_renewal_time(account, chain)
-    except AcmeError:  # it is renewed by its lifetime then
+    except AcmeError:  # fall back to renewal based on the lifetime
         return chain, None
 
 
 async def _ensure_account(store: Store, vault: Vault) -> AcmeAccount:
-    """The cluster's, made at first. Its key is kept before the authority hears of it, which then knows it again."""
+    """Return the cluster's ACME account, creating it on first use.
+
+    The key is committed before registration, so that a retry finds the same account at the CA.
+    """
     known = get_web_config(store.view())
     if not known.sealed_account_key:
         key = authority.generate_key()

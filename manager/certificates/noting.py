@@ -1,4 +1,4 @@
-"""What the leader writes of the cluster's certificates and of its account with the authority, whatever else is written meanwhile."""
+"""Commits certificate and ACME account changes as the leader, retrying on version conflicts."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ async def commit_with_retry(store: Store, changes: Callable[[View], Iterable[Cha
 
 
 async def update_certificate(store: Store, id: str, change: Callable[[WebCertificate], Iterable[Change]]) -> None:
-    """Nothing where it is gone."""
+    """Commit `change` to a certificate, unless it has been deleted."""
     await commit_with_retry(store, lambda view: change(known) if (known := view.get(WebCertificate, id)) else ())
 
 
 async def update_web_config(store: Store, change: Callable[[WebConfig], WebConfig]) -> WebConfig:
-    """Change what is known of the authority, and return it."""
+    """Commit `change` to the cluster's web configuration and return the result."""
     await commit_with_retry(store, lambda view: [Put(replace(one, web=change(one.web))) for one in view.all(Cluster)])
     return get_web_config(store.view())
 

@@ -1,6 +1,6 @@
-"""Proof of names by DNS: records that a library for many providers, RFC 2136 or a program of the user's puts into the zone.
+"""Publishes DNS-01 challenge records through a lexicon provider, an RFC 2136 server or a user-supplied executable.
 
-Everything here blocks: call it in a thread.
+Everything here blocks, so call it in a thread.
 """
 
 from __future__ import annotations
@@ -12,18 +12,21 @@ from contextlib import contextmanager, suppress
 
 from manager.certificates.account import AcmeError, TxtRecord
 
-DEFAULT_PROPAGATION_DELAY = 30.0  # seconds until all of a provider's servers have a new record
-EXEC_TIMEOUT = 120  # seconds that a program may take
-DNS_UPDATE_TIMEOUT = 10  # seconds, of a DNS server
+DEFAULT_PROPAGATION_DELAY = 30.0  # seconds for a record to reach all of a provider's servers
+EXEC_TIMEOUT = 120  # seconds
+DNS_UPDATE_TIMEOUT = 10  # seconds
 TTL = 60
 RFC_2136 = "rfc2136"
-RecordUpdater = Callable[[str, TxtRecord], None]  # "add" or "remove"
+RecordUpdater = Callable[[str, TxtRecord], None]  # the action is "add" or "remove"
 
 
 @contextmanager
 def challenge_publisher(dns: str, settings: Mapping[str, str]) -> Iterator[Callable[[Sequence[TxtRecord]], None]]:
-    """What puts records into DNS, until the end of the block. `dns`: the provider's name, or the path of a program on managers' nodes.
-    `settings`: what it needs, and `wait` in seconds."""
+    """Yield a function that publishes TXT records, and remove the records on exit.
+
+    `dns` is a provider name or the path of an executable on the managers. `settings` holds its options, plus `wait`, the
+    propagation delay in seconds.
+    """
     kind = _exec_updater if dns.startswith("/") else _rfc2136_updater if dns == RFC_2136 else _lexicon_updater
     change = kind(dns, settings)
     added: list[TxtRecord] = []
@@ -38,12 +41,12 @@ def challenge_publisher(dns: str, settings: Mapping[str, str]) -> Iterator[Calla
         yield publish
     finally:
         for record in added:
-            with suppress(AcmeError):  # a record that stays does no harm
+            with suppress(AcmeError):  # a leftover record is harmless
                 change("remove", record)
 
 
 def _exec_updater(path: str, settings: Mapping[str, str]) -> RecordUpdater:
-    """PATH add|remove NAME VALUE, with the settings as environment variables."""
+    """Return an updater that runs `PATH add|remove NAME VALUE`, with the settings as environment variables."""
 
     def change(action: str, record: TxtRecord) -> None:
         env = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", **settings}
@@ -63,10 +66,10 @@ def _exec_updater(path: str, settings: Mapping[str, str]) -> RecordUpdater:
 
 
 def _rfc2136_updater(_: str, settings: Mapping[str, str]) -> RecordUpdater:
-    """A server that takes updates by RFC 2136, signed by a TSIG key."""
+    """Return an updater that sends TSIG-signed RFC 2136 dynamic updates."""
 
     def change(action: str, record: TxtRecord) -> None:
-        import dns.exception  # with the library for providers
+        import dns.exception  # installed as a dependency of lexicon
         import dns.query
         import dns.tsigkeyring
         import dns.update
@@ -98,7 +101,7 @@ def _rfc2136_updater(_: str, settings: Mapping[str, str]) -> RecordUpdater:
 
 def _lexicon_updater(name: str, settings: Mapping[str, str]) -> RecordUpdater:
     def change(action: str, record: TxtRecord) -> None:
-        from lexicon.client import Client  # it takes a while, and few need it
+        from lexicon.client import Client  # slow to import and rarely needed
         from lexicon.config import ConfigResolver
 
         own = {key: value for key, value in settings.items() if key not in ("wait", "zone")}

@@ -1,7 +1,7 @@
-"""Which certificates there are to be, and when each is due. Pure functions of a view.
+"""Computes which certificates should exist and when each is due. This module does no I/O.
 
-Names that come together share a certificate, so that few are asked for. One whose proof fails is parted from the others, which do not wait
-for it.
+Hostnames added together share a certificate, to minimize orders. Hostnames that fail validation are split off, so that they do
+not delay the others.
 """
 
 from __future__ import annotations
@@ -20,27 +20,26 @@ from manager.dispatcher.web import services_with_routes
 from manager.store.base import Change, Delete, Put, View
 from manager.validation.releases import find_outdated_manager
 
-MAX_NAMES_PER_CERTIFICATE = 25  # names in one certificate: what Let's Encrypt takes for its shortest ones
+MAX_NAMES_PER_CERTIFICATE = 25  # Let's Encrypt's limit for its shortest-lived certificates
 WEEK = timedelta(days=7)
-MAX_CERTIFICATES_PER_WEEK = 45  # certificates of one domain: Let's Encrypt gives 50, renewals beside them
+MAX_CERTIFICATES_PER_WEEK = 45  # per domain; Let's Encrypt allows 50, excluding renewals
+# exponential backoff: five attempts in the first hour
 MIN_RETRY_DELAY, MAX_RETRY_DELAY = (
     timedelta(minutes=2),
     timedelta(hours=12),
-)  # until what failed is tried again: five times in the first hour
-SHORT_LIFETIME = timedelta(
-    days=10
-)  # a certificate that lives no longer is renewed at half its life, others at two thirds
+)
+SHORT_LIFETIME = timedelta(days=10)  # up to this lifetime, renew at 1/2; above it, at 2/3
 
 
 def required_hostnames(view: View) -> list[str]:
-    """All names that need a certificate from the authority."""
+    """Return all hostnames that need an ACME certificate."""
     return acme_hostnames(
         address for service in services_with_routes(view) for address in explicit_routes(service.spec)
     )
 
 
 def reconcile_certificates(view: View) -> Iterator[Change]:
-    """New certificates to ask for, and those that nobody needs any more. None as long as a manager could not read the log then."""
+    """Yield the changes that add missing certificates and delete unneeded ones, unless a manager is too old to read them."""
     if find_outdated_manager(view, WEB):
         return
     wanted, known = required_hostnames(view), [*view.all(WebCertificate)]
@@ -63,7 +62,7 @@ def _new_certificate(together: list[str]) -> WebCertificate:
 
 
 def names_still_needed(certificate: WebCertificate, wanted: Collection[str]) -> list[str]:
-    """Its names that are still wanted, by themselves or for others that a * stands for."""
+    """Return the certificate's names that are still needed, either directly or as a wildcard that covers a needed name."""
     return [
         name
         for name in certificate.spec.names
@@ -72,12 +71,12 @@ def names_still_needed(certificate: WebCertificate, wanted: Collection[str]) -> 
 
 
 def registered_domain(name: str) -> str:
-    """What authorities count certificates by, about: with the ending of some countries it is one label more."""
+    """Approximate the registered domain, by which CAs apply rate limits. Under suffixes such as co.uk it has one more label."""
     return ".".join(name.split(".")[-2:])
 
 
 def next_order_time(view: View, certificate: WebCertificate) -> datetime:
-    """When to ask for it, or for the next one."""
+    """Return when to order or renew the certificate, allowing for backoff and the weekly rate limit."""
     at = max(certificate.renew_at, certificate.next_try)
     if certificate.chain:
         return at
@@ -98,7 +97,7 @@ def record_issuance(
     life: tuple[datetime, datetime],
     renew_at: datetime | None,
 ) -> WebCertificate:
-    """With a new chain, good from the first to the second time of `life`. `renew_at`: what the authority advises."""
+    """Return the certificate with a new chain. `life` is its validity period, and `renew_at` is the CA's suggested renewal time."""
     since, until = life
     part = (until - since) / 2 if until - since <= SHORT_LIFETIME else (until - since) * 2 / 3
     return replace(
@@ -122,7 +121,10 @@ def record_failure(
     bad: Iterable[str] = (),
     not_before: datetime | None = None,
 ) -> list[Change]:
-    """`bad`: names that could not be proved. The others go on without them, at once."""
+    """Return the changes that record a failed order and schedule a retry.
+
+    Hostnames that failed validation (`bad`) move to a separate certificate, and the others are retried immediately.
+    """
     later = replace(
         certificate,
         order=b"",

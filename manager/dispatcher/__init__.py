@@ -1,6 +1,11 @@
-"""Manager ↔ worker, the manager's side: assignments down, statuses and signs of life up, logs on request.
+"""Implements the manager's side of worker sessions.
 
-Every manager serves sessions from its own view; what a session changes goes through the store like all else.
+Each worker holds one WebSocket session with one manager. The manager sends assignments, and the worker sends heartbeats, task
+statuses and, on request, logs. Every manager serves its sessions from its own view and writes through the store, but only the
+leader marks nodes as down.
+
+A store change marks objects as dirty for the affected nodes (manager/dispatcher/directory.py). After a debounce, each session
+sends the difference from what it sent before (manager/dispatcher/node_assignments.py).
 """
 
 from manager.dispatcher.dispatcher import Dispatcher

@@ -1,4 +1,4 @@
-"""Accounts for the registries of services' images: the nodes that run such a service's tasks get them, and no others."""
+"""Provides the registry credentials for a service's images. Only the nodes that run the service's tasks receive them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def has_credentials(view: View, service: Service) -> bool:
 
 
 def credentials_for_service(view: View, service: Service, unseal: logins.Unseal) -> ServiceCredentials | None:
-    """Raises Unavailable."""
+    """Return the service's decrypted credentials, or None if it has none. Raises Unavailable."""
     if not has_credentials(view, service):
         return None
     known = logins.auth_headers_by_registry(unseal, logins.credentials_for_service(view, service))
@@ -25,7 +25,7 @@ def credentials_for_service(view: View, service: Service, unseal: logins.Unseal)
 
 
 def affected_services(view: View, account: RegistryAccount) -> Iterator[str]:
-    """Ids of the services whose nodes hear of the account. It changes so rarely that all may be looked at."""
+    """Yield the IDs of the services that use these credentials. Credentials change rarely, so a full scan is acceptable."""
     for service in view.all(Service):
         specs = (service.spec, service.previous_spec)
         if any(account.spec.name in logins.image_registries(spec) for spec in specs if spec):

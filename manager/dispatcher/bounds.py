@@ -1,4 +1,4 @@
-"""How much a worker may put into the store, which all managers keep in memory."""
+"""Limits the size of what a worker can write to the store, which every manager keeps in memory."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from msgspec.structs import replace
 from common.errors import TooLarge
 from common.model import NodeDescription, TaskStatus
 
-MAX_DESCRIPTION_SIZE = 256 << 10  # bytes: some thousand labels
+MAX_DESCRIPTION_SIZE = 256 << 10  # bytes; enough for a few thousand labels
 MAX_STATUS_SIZE = 64 << 10  # bytes
-MAX_TEXT_LENGTH = 8 << 10  # characters of a task's error
+MAX_TEXT_LENGTH = 8 << 10  # characters in a task's error or message
 TRUNCATION_SUFFIX = "… (cut)"
 
 
 def check_description_size(description: NodeDescription) -> None:
-    """Raises TooLarge."""
+    """Raise TooLarge if the encoded description exceeds MAX_DESCRIPTION_SIZE."""
     if (size := len(msgspec.msgpack.encode(description))) > MAX_DESCRIPTION_SIZE:
         raise TooLarge(
             f"the node's description takes {size} bytes, more than {MAX_DESCRIPTION_SIZE}: use fewer or shorter --labels for its daemon"
@@ -23,7 +23,7 @@ def check_description_size(description: NodeDescription) -> None:
 
 
 def truncate_status(status: TaskStatus) -> TaskStatus:
-    """With texts of a sensible length. Raises TooLarge where the rest is too much for any task."""
+    """Return the status with its error and message truncated. Raises TooLarge if it is still too large."""
     if len(status.err) > MAX_TEXT_LENGTH or len(status.message) > MAX_TEXT_LENGTH:
         status = replace(status, err=_truncate(status.err), message=_truncate(status.message))
     if len(msgspec.msgpack.encode(status)) > MAX_STATUS_SIZE:

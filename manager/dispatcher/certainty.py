@@ -1,7 +1,8 @@
-"""Which signs of life the leader surely knows of, so that workers may rely on it (docs/internals/storage.md).
+"""Acknowledges the heartbeats that renew a worker's fencing lease (docs/internals/storage.md).
 
-A leader that was replaced may not know that yet. So whoever hears a sign that tells its time waits until the leader has heard of the node,
-and a quorum has said, later than that, that this one led: no leader that began before counts the node's silence from an earlier moment.
+A deposed leader may not know yet that it was replaced. A timestamped heartbeat is therefore acknowledged only after the leader
+has recorded it and a quorum has then confirmed that leader's term. This guarantees that no leader measures the node's failover
+timeout from an earlier time.
 """
 
 from __future__ import annotations
@@ -16,12 +17,14 @@ from common.model import VolumeHome
 from manager.remote.managers import LeaderHeartbeatAck
 from manager.store.base import Store
 
-CONFIRM_INTERVAL = 0.7  # seconds between questions to the quorum
+CONFIRM_INTERVAL = 0.7  # seconds
 
 
 class SessionHeartbeat:
-    """Of one session: the time that its worker told last, and the newest one that the leader surely knows of, which counts for who
-    knows the state up to `revision`. 0: none."""
+    """Tracks one session's heartbeat timestamps, which use the worker's clock and are 0 if unset.
+
+    `acked_at` is valid only for a manager whose view has reached `revision`.
+    """
 
     def __init__(self) -> None:
         self.sent_at = self.acked_at = 0.0
@@ -32,22 +35,22 @@ class HeartbeatAcks:
     def __init__(self, store: Store, clock: Callable[[], float]) -> None:
         self._store = store
         self._clock = clock
-        self._confirmed = (0, 0.0)  # the term in which this manager surely led, and when
+        self._confirmed = (0, 0.0)  # last term confirmed by a quorum, and when
         self._pending: set[SessionHeartbeat] = set()
         self._awaiting_quorum: deque[tuple[LeaderHeartbeatAck, Mapping[SessionHeartbeat, float]]] = deque()
 
     def record_heartbeat(self, sign: SessionHeartbeat, at: float) -> None:
-        """A worker told the time of its sign of life."""
+        """Record the timestamp of a worker's heartbeat."""
         sign.sent_at = at
         self._pending.add(sign)
 
     def take_pending(self) -> Mapping[SessionHeartbeat, float]:
-        """What was noted since the last call: the leader is told now."""
+        """Return and clear the heartbeats recorded since the last call, for forwarding to the leader."""
         news, self._pending = self._pending, set()
         return {sign: sign.sent_at for sign in news}
 
     def record_leader_receipt(self, news: Mapping[SessionHeartbeat, float], hearing: LeaderHeartbeatAck | None) -> None:
-        """The leader was told of what `take` gave, and said this; None where it is of an earlier release."""
+        """Process the leader's response to a batch from `take_pending`. `hearing` is None if the leader runs an older release."""
         if hearing is None or not hearing.term:
             return
         self._awaiting_quorum.append((hearing, news))
@@ -59,13 +62,13 @@ class HeartbeatAcks:
                 sign.acked_at, sign.revision = at, heard.revision
 
     def make_receipt(self) -> LeaderHeartbeatAck:
-        """What this manager says as the leader, once it has noted whom it heard."""
+        """Return this leader's receipt for heartbeats that it has just recorded."""
         term = self._store.term()
         led = self._confirmed[1] if self._confirmed[0] == term else 0.0
         return LeaderHeartbeatAck(term, self._clock(), led, self._store.view().revision)
 
     async def run(self) -> None:
-        """As leader, ask the quorum again and again, where there are volumes for which it matters."""
+        """Periodically confirm leadership with a quorum, while this manager is the leader and any volume placement exists."""
         while True:
             await self._store.wait_for_leadership(True)
             while self._store.is_leader():

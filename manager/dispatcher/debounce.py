@@ -1,10 +1,10 @@
-"""When sessions tell their workers what changed: all that wait at the same time in one round.
+"""Batches assignment updates into rounds, each of which flushes all sessions that have pending changes.
 
-The first change after a quiet time is told at once. The more messages a round took, the later the next one begins, so that a
-burst of changes does not become a message for each change and worker, however many workers there are.
+The first change after an idle period is sent immediately. The more messages a round sends, the later the next one starts, so a
+burst of changes does not produce one message per change and worker.
 
-Docker's client removes a stack service by service, each after the answer for the one before. A node that takes the first containers
-down meanwhile gives those answers ten times later: so rounds wait for the end of such a series.
+The Docker CLI removes a stack one service at a time and waits for each response. Those responses are ten times slower if the node
+is already stopping the first containers, so a round waits for such a series to end.
 """
 
 from __future__ import annotations
@@ -14,12 +14,13 @@ from collections.abc import Callable
 
 from common.within import wait_event
 
-MIN_ROUND_INTERVAL, MAX_ROUND_INTERVAL = 0.02, 5.0  # seconds from one round to the next
-TARGET_MESSAGE_RATE = 1000  # messages in a second beyond which changes are gathered for longer, about
+MIN_ROUND_INTERVAL, MAX_ROUND_INTERVAL = 0.02, 5.0  # seconds between rounds
+TARGET_MESSAGE_RATE = 1000  # messages per second, above which rounds are spaced out
+# seconds: the idle gap that ends a series, and the longest wait for it
 SERIES_GAP, MAX_SERIES_WAIT = (
     0.04,
     2.0,
-)  # seconds: after which a series is over, and for how long a round waits for that at most
+)
 
 FlushCallback = Callable[[], None]
 
@@ -31,17 +32,16 @@ class AssignmentDebouncer:
         self._series = asyncio.Event()
 
     def schedule(self, turn: FlushCallback) -> None:
-        """Call `turn` in the next round, once, however often it is asked for until then."""
+        """Call `turn` once in the next round, however often it is scheduled before then."""
         self._callbacks[turn] = None
         self._scheduled.set()
 
     def expect_series(self) -> None:
-        """The change that is being asked for may be one of a series."""
+        """Signal that the current change may be part of a series."""
         self._series.set()
         self._scheduled.set()
 
     async def run(self) -> None:
-        """Rounds for ever."""
         while True:
             await self._scheduled.wait()
             await self._wait_for_series_end()
@@ -60,5 +60,5 @@ class AssignmentDebouncer:
 
 
 def round_interval(messages: int) -> float:
-    """Seconds until the next round after one of so many."""
+    """Return the seconds to wait after a round that sent this many messages."""
     return min(max(messages / TARGET_MESSAGE_RATE, MIN_ROUND_INTERVAL), MAX_ROUND_INTERVAL)

@@ -1,7 +1,7 @@
-"""Who must hear of what: which nodes' assignments one changed object concerns. Constant work per change and node.
+"""Maps each store change to the nodes whose assignments it affects, in constant time per change and node.
 
-Nodes say what they hold (networks, secrets, configs); the directory marks what changed there and keeps endpoints and
-peers, which many nodes share, until they change.
+Nodes subscribe to the networks, secrets and configs that they use. Endpoints and peers are shared by many nodes, so they are
+cached until they change.
 """
 
 from __future__ import annotations
@@ -35,18 +35,21 @@ from manager.store.indices import networks_of_service
 
 
 class Subscriber(Protocol):
-    """One node's assignments, as the directory sees them."""
+    """Receives change notifications for one node's assignments."""
 
     node_id: str
 
     def mark_dirty(self, kind: str, id: str) -> None:
-        """The object may have changed for this node."""
+        """Record that the object may have changed for this node."""
 
     def close(self, reason: str) -> None: ...
 
 
 class SubscriptionIndex:
-    """`reveal` opens a secret on its way to a worker, `unseal` what is kept with another object, by its id."""
+    """Marks changed objects as dirty for the nodes that need them.
+
+    `reveal` decrypts a secret for a worker. `unseal` decrypts data stored in another object, given that object's ID.
+    """
 
     def __init__(
         self,
@@ -59,12 +62,12 @@ class SubscriptionIndex:
         self._subscribers: defaultdict[tuple[str, str], dict[str, Subscriber]] = defaultdict(dict)
         self._endpoints: dict[str, ServiceEndpoint | None] = {}
         self._peers: dict[str, Peer | None] = {}
-        self._proxy_settings: list[WebSettings | None] = []  # one, once somebody has asked
+        self._proxy_settings: list[WebSettings | None] = []  # cache; empty until first use
 
-    # -- who holds what
+    # -- subscriptions
 
     def register(self, holder: Subscriber) -> None:
-        """From now on `holder` speaks for its node; one from before is told to go."""
+        """Register `holder` for its node, and close the node's previous session."""
         if (before := self._nodes.get(holder.node_id)) is not None:
             before.close("the node began a new session")
         self._nodes[holder.node_id] = holder
@@ -87,24 +90,24 @@ class SubscriptionIndex:
             del self._subscribers[kind, id]
 
     def endpoint(self, view: View, id: str) -> ServiceEndpoint | None:
-        """See endpoints.endpoint; computed once per change, whoever asks."""
+        """Return a service endpoint, which is cached for all nodes until it changes."""
         if id not in self._endpoints:
             self._endpoints[id] = endpoints.build_endpoint(view, id)
         return self._endpoints[id]
 
     def peer(self, view: View, id: str) -> Peer | None:
-        """See peers.peer; computed once per change, whoever asks."""
+        """Return a peer, which is cached for all nodes until it changes."""
         if id not in self._peers:
             self._peers[id] = peers.build_peer(view, id)
         return self._peers[id]
 
     def proxy_settings(self, view: View) -> WebSettings | None:
-        """See web.settings; computed once per change, whoever asks."""
+        """Return the proxy settings, which are cached for all nodes until they change."""
         if not self._proxy_settings:
             self._proxy_settings.append(web.build_proxy_settings(view, self.reveal))
         return self._proxy_settings[0]
 
-    # -- what changed
+    # -- change propagation
 
     def apply_change(self, view: View, changed: ObjectChange) -> None:
         for id in web.affected_ids(changed):
@@ -176,7 +179,7 @@ class SubscriptionIndex:
         everywhere = network.spec.ingress
         for holder in list(self._nodes.values() if everywhere else self._subscribers_of("networks", id)):
             holder.mark_dirty("networks", id)
-        # Tasks carry their networks; a network changes so rarely that its tasks may be walked.
+        # Tasks embed their networks. Networks change rarely, so scanning their tasks is acceptable.
         for task in view.find(Task, "network", id):
             if task.node_id in self._nodes:
                 self._nodes[task.node_id].mark_dirty("tasks", task.id)
@@ -202,7 +205,7 @@ class SubscriptionIndex:
                 self._nodes[node_id].mark_dirty("homes", changed.object.id)
 
     def _mark_cluster(self, changed: ObjectChange) -> None:
-        """Another data path port is that of all peers. A cluster chooses it once, when there are hardly any."""
+        """Invalidate all peers if the data path port changed. A cluster sets the port once, when it has few peers."""
         ports = [c.data_path_port for c in (changed.before, changed.after) if isinstance(c, Cluster)]
         if len(set(ports)) > 1:
             self._mark_peers(list(self._peers))
@@ -224,7 +227,7 @@ class SubscriptionIndex:
             self._nodes[changed.object.id].mark_dirty("networks", guest.network_id)
 
     def mark_endpoints(self, ids: Iterable[str]) -> None:
-        """These endpoints may look different from now on."""
+        """Invalidate these endpoints and mark them dirty for the nodes on their networks."""
         for id in ids:
             self._endpoints.pop(id, None)
             self._mark_subscribers("networks", id.partition("/")[2], id, as_kind="endpoints")
@@ -238,7 +241,7 @@ class SubscriptionIndex:
 
 
 def _only_status_changed(before: Task | None, after: Task | None) -> bool:
-    """Whether nothing changed but what the worker itself said: most changes are such, and none is news to it."""
+    """Return whether only the worker-reported status changed. Most changes are of this kind and need not be sent back to the worker."""
     if before is None or after is None or before.status.state.order < TaskState.ASSIGNED.order:
         return False
     if before.status.state.terminal != after.status.state.terminal:

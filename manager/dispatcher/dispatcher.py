@@ -1,4 +1,4 @@
-"""The dispatcher: takes sessions in, follows the store for them, and answers for the parts they share."""
+"""Accepts worker sessions, feeds store changes to them and owns the components that they share."""
 
 from __future__ import annotations
 
@@ -46,20 +46,22 @@ from manager.usage.points import UsagePoint, resample_points
 from manager.usage.recorder import UsageRecorder
 
 SESSION_PATH = "/shoal/v1/session"
-HELLO_TIMEOUT = 10.0  # seconds in which a worker must have said who it is
-CLOSE_TIMEOUT = 1.0  # seconds that a worker may take to answer the end of its session
-MAX_MESSAGE_SIZE = 64 << 20  # bytes in one message of a worker
-SESSION_CHECK_INTERVAL = 0.25  # seconds between two looks at this manager itself
+HELLO_TIMEOUT = 10.0  # seconds
+CLOSE_TIMEOUT = 1.0  # seconds for a worker to acknowledge the close
+MAX_MESSAGE_SIZE = 64 << 20  # bytes
+SESSION_CHECK_INTERVAL = 0.25  # seconds
 SHUTDOWN_REASON = "this manager stops"
 
 log = structlog.get_logger()
 
 
 class Dispatcher:
-    """`routes()` go to the manager's servers, `run()` to its TaskGroup. `reveal` opens a secret on its way to a worker,
-    `unlock_key` says by which key managers seal theirs, `others` are the cluster's other managers; from `cluster_key` come the
-    keys by which nodes know grants. `usage` keeps what nodes say of their use, `unseal` opens what is kept with any other object, by
-    its id."""
+    """Serves worker sessions. Add `routes()` to the manager's servers and start `run()` in its TaskGroup.
+
+    `reveal` decrypts a secret for a worker, and `unseal` decrypts data stored in any other object, given its ID. `unlock_key`
+    returns the key with which managers encrypt their own keys. `others` is the client for the other managers. Grant keys are
+    derived from `cluster_key`. `usage` records the resource usage that nodes report.
+    """
 
     def __init__(
         self,
@@ -103,24 +105,24 @@ class Dispatcher:
 
     @property
     def sessions(self) -> frozenset[str]:
-        """Ids of the nodes that have a session with this manager."""
+        """The IDs of the nodes that have a session with this manager."""
         return frozenset(self._sessions)
 
     @property
     def failed_task_counts(self) -> Mapping[str, int]:
-        """Failed tasks by service id, as far as nodes told this manager."""
+        """The number of failed tasks reported to this manager, by service ID."""
         return self._context.statuses.failed_task_counts
 
     def heartbeat_age(self, node_id: str) -> float:
-        """See Liveness.silence."""
+        """See NodeLiveness.heartbeat_age."""
         return self._context.liveness.heartbeat_age(node_id)
 
     async def wait_for_endpoints_applied(self) -> None:
-        """See Drain.everywhere."""
+        """See DrainBarrier.wait_for_cluster."""
         await self._context.drain.wait_for_cluster()
 
     async def run(self) -> None:
-        """Follow the store, write statuses, watch over the nodes. Ends all sessions when cancelled."""
+        """Run the dispatcher's background tasks. All sessions are closed on cancellation."""
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._watch_store(), name="dispatcher")
@@ -136,13 +138,15 @@ class Dispatcher:
             await self.stop()
 
     async def stop(self, _: web.Application | None = None) -> None:
-        """Tell all workers that this manager stops, and take no more in; fit for an application's `on_shutdown`."""
+        """Close all sessions and reject new ones. Can be used as an aiohttp `on_shutdown` handler."""
         self._stop_reason = SHUTDOWN_REASON
         self._close_all(SHUTDOWN_REASON)
 
     async def logs(self, task: Task, options: wire.LogRequest) -> AsyncGenerator[wire.LogChunk, None]:
-        """The task's log, the last chunk with `end`; the request's id is made here. Raises Unavailable where the task's
-        node has no session with any manager."""
+        """Stream a task's log, whose last chunk has `end` set. The request ID is generated here.
+
+        Raises Unavailable if the task's node has no session with any manager.
+        """
         wanted = msgspec.structs.replace(options, task_id=task.id)
         found = self.open_local_log(task.node_id, wanted)
         try:
@@ -153,7 +157,10 @@ class Dispatcher:
             raise node_unreachable_error(task.node_id) from None
 
     async def check_node_network(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
-        """How the node's network differs from what it should be. Raises Unavailable with the reason where the node does not tell."""
+        """Return how the node's network differs from its desired state.
+
+        Raises Unavailable, with the reason, if the node does not respond.
+        """
         if (report := await self.check_local_node_network(node_id, request)) is not None:
             return report
         try:
@@ -164,7 +171,7 @@ class Dispatcher:
     async def query_usage(
         self, since: int, step: int, services: frozenset[str] | None
     ) -> tuple[list[UsagePoint], list[str]]:
-        """What was used since then, as all managers were told; and the addresses of those that do not answer."""
+        """Return the usage recorded by all managers since `since`, and the addresses of the managers that did not respond."""
         own, others = await asyncio.gather(
             self.query_local_usage(since, step, services), self._other_managers.usage(since, step, services)
         )
@@ -172,11 +179,11 @@ class Dispatcher:
         return resample_points(found, step), [address for address, points in others.items() if points is None]
 
     async def query_loads(self, wanted: LoadRequests) -> dict[str, wire.LoadReport]:
-        """What tasks use, by the ids of the nodes that are asked. Those that do not answer are not among them."""
+        """Query nodes for the load of their tasks, and return the reports by node ID. Nodes that do not respond are omitted."""
         own, others = await asyncio.gather(self.query_local_loads(wanted), self._other_managers.loads(wanted))
         return {**others, **own}
 
-    # -- for other managers
+    # -- requests from other managers
 
     async def query_local_loads(self, wanted: LoadRequests) -> dict[str, wire.LoadReport]:
         async def query_node(node_id: str, request: wire.LoadRequest) -> None:
@@ -236,7 +243,7 @@ class Dispatcher:
             self._sessions[changed.object.id].mark_membership_dirty()
 
     async def _monitor_sessions(self) -> None:
-        """End the sessions of workers that fell silent, and all of them where this manager may not serve them."""
+        """Close the sessions whose heartbeats have stopped, or all sessions if this manager is not ready to serve them."""
         before = floor = looked = self._clock()
         told = heartbeat_grace_period(self._store.view())
         while True:
@@ -244,10 +251,10 @@ class Dispatcher:
             self._update_heartbeat_timing()
             limit, now = heartbeat_grace_period(self._store.view()), self._clock()
             if limit < told:
-                floor = now  # workers do not know it yet
+                floor = now  # workers do not know the shorter period yet
                 self._push_heartbeat_timing()
             if now - before > SESSION_CHECK_INTERVAL + limit / 5:
-                floor = now  # this manager was frozen: it did not listen
+                floor = now  # this process was frozen and could not receive heartbeats
             before, told = now, limit
             if reason := self.readiness.unready_reason:
                 self._close_all(f"{reason}: find another one")
@@ -276,15 +283,15 @@ class Dispatcher:
 
     async def _serve(self, request: web.Request) -> web.WebSocketResponse:
         socket = web.WebSocketResponse(max_msg_size=MAX_MESSAGE_SIZE, timeout=CLOSE_TIMEOUT)
-        peer = request.get(PEER_KEY)  # None: the own node's, on the UNIX socket
-        address = (request.remote or "").removeprefix("::ffff:")  # of IPv4, on a socket for both versions
+        peer = request.get(PEER_KEY)  # None for the local node, on the UNIX socket
+        address = (request.remote or "").removeprefix("::ffff:")  # IPv4-mapped, on a dual-stack socket
         await socket.prepare(request)
         try:
             await self._run_session(socket, address, peer)
         except* (ShoalError, msgspec.MsgspecError) as failures:
             await self._refuse(socket, failures.exceptions[0], peer)
         except* (OSError, aiohttp.ClientError):
-            pass  # the connection is gone: the worker comes back
+            pass  # connection lost; the worker will reconnect
         return socket
 
     async def _run_session(self, socket: web.WebSocketResponse, address: str, peer: Peer | None) -> None:
@@ -298,12 +305,15 @@ class Dispatcher:
                 del self._sessions[hello.node_id]
 
     async def _admit(self, session: WorkerSession) -> None:
-        """From now on the session is its node's. Raises Conflict where another machine has the node's identity."""
+        """Register the session for its node. Raises Conflict if another machine uses the same node identity."""
         await self._check_instance(session)
         self._sessions[session.node_id] = session
 
     async def _check_instance(self, session: WorkerSession) -> None:
-        """A daemon that was started anew is another instance too, but the one before it says nothing any more."""
+        """Raise Conflict if another instance of the node is still alive.
+
+        A restarted daemon is also a new instance, but its predecessor no longer sends heartbeats.
+        """
         node = self._store.view().get(Node, session.node_id)
         known = node.instance if node is not None and node.status.state == "ready" else ""
         if not session.instance or known in ("", session.instance):
@@ -348,8 +358,8 @@ class Dispatcher:
     async def _refuse(self, socket: web.WebSocketResponse, error: BaseException, peer: Peer | None) -> None:
         error = next(leaf_exceptions(error))
         reason = error.message if isinstance(error, ShoalError) else f"invalid message: {error}"
-        about = {"node": peer.node_id} if peer else {}  # else it is this manager's own
+        about = {"node": peer.node_id} if peer else {}  # no peer means the local node
         log.info("session refused", reason=reason, **about)
-        later = isinstance(error, Unavailable)  # that is this manager's trouble, not the node's
+        later = isinstance(error, Unavailable)  # the manager's failure, not the node's
         code = WSCloseCode.TRY_AGAIN_LATER if later else WSCloseCode.POLICY_VIOLATION
         await socket.close(code=code, message=reason.encode()[:120])

@@ -1,9 +1,9 @@
-"""Whether all nodes have done what they were told about services: before that, a task that leaves its service, or is restarted in its
-place, must not be stopped, because some node might still lead new connections to it.
+"""Waits until all nodes have applied endpoint changes, so that no node routes new connections to a task that is about to stop or restart.
 
-Workers confirm each message that changes services' endpoints once they have programmed it (wire.EndpointsApplied). A node
-that is about to stop tasks asks (wire.Drain), and is answered when every node with a session, whichever manager it is with, has
-confirmed all that was committed before; or after LIMIT, because a node that hangs or is cut off must not hold up the others.
+Workers acknowledge each message that changes service endpoints once they have programmed it (wire.EndpointsApplied). A node that
+is about to stop tasks sends wire.Drain. It gets a response when every node with a session, on any manager, has acknowledged
+everything committed before the request. The wait ends after DRAIN_TIMEOUT, so that a hung or partitioned node cannot block the
+others.
 """
 
 from __future__ import annotations
@@ -19,16 +19,14 @@ from common.moves import ChangeSignal
 from common.singleflight import Singleflight
 from manager.store.base import Store
 
-RECONNECT_POLL_INTERVAL = 0.1  # seconds until nodes without a session are looked for again
-DRAIN_TIMEOUT = (
-    5.0  # seconds; longer than it takes to tell many busy nodes, and as long as a silent one counts as alive
-)
+RECONNECT_POLL_INTERVAL = 0.1  # seconds between checks for nodes that have no session
+DRAIN_TIMEOUT = 5.0  # seconds; enough for many busy nodes, and equal to the default heartbeat grace period
 
 log = structlog.get_logger()
 
 
 class EndpointAcks:
-    """What one worker is told of services' endpoints. `owes`: whether something changed that it was not told yet."""
+    """Tracks which endpoint updates one worker was sent and has acknowledged. `owes` returns whether there are unsent changes."""
 
     def __init__(self, owes: Callable[[], bool]) -> None:
         self._has_unsent_changes = owes
@@ -37,7 +35,7 @@ class EndpointAcks:
         self.closed = False
 
     def record_sent(self, sequence: int = 0) -> None:
-        """What was owed is being sent with this message; 0: it was nothing new."""
+        """Record that the pending changes are being sent in message `sequence`. Pass 0 if no endpoint changed."""
         self._sent_sequence = max(self._sent_sequence, sequence)
         self._progress.notify()
 
@@ -46,7 +44,7 @@ class EndpointAcks:
         self._progress.notify()
 
     def close(self) -> None:
-        """The session is over: nothing more will be heard."""
+        """Record that the session has ended, which releases all waiters."""
         self.closed = True
         self._progress.notify()
 
@@ -55,15 +53,18 @@ class EndpointAcks:
         return not self.closed and (self._has_unsent_changes() or self._applied_sequence < self._sent_sequence)
 
     async def wait_until_applied(self) -> None:
-        """Return once the worker has done all that is known now, or its session is over."""
+        """Wait until the worker has applied all changes known so far, or its session has ended."""
         await self._progress.wait_until(lambda: self.closed or not self._has_unsent_changes())
         told = self._sent_sequence
         await self._progress.wait_until(lambda: self.closed or self._applied_sequence >= told)
 
 
 class DrainBarrier:
-    """`tellings`: by node, of all sessions with this manager; `others` asks all other managers for `here`; `written` returns once what this
-    manager was told by nodes is committed."""
+    """Waits for the nodes of all managers to apply endpoint changes.
+
+    `tellings` returns the trackers of this manager's sessions by node ID. `others` calls `wait_for_local_nodes` on all other
+    managers. `written` waits until the statuses reported to this manager are committed.
+    """
 
     def __init__(
         self,
@@ -81,16 +82,16 @@ class DrainBarrier:
         self._dispatched_revision = store.view().revision
 
     def record_dispatched(self, revision: int) -> None:
-        """What was committed up to it is marked for the nodes that it concerns."""
+        """Record that all changes up to `revision` have been marked dirty for the affected nodes."""
         self._dispatched_revision = revision
         self._progress.notify()
 
     async def wait_for_cluster(self) -> None:
-        """Return once all nodes have done what was committed before this call, or told by a node."""
+        """Wait until all nodes have applied everything that was committed, or reported by a node, before this call."""
         await self._rounds.join()
 
     async def wait_for_local_nodes(self, revision: int) -> list[str]:
-        """Ids of the nodes with a session here that have done what was committed up to a revision, or will not within LIMIT."""
+        """Wait up to DRAIN_TIMEOUT for this manager's nodes to apply `revision`, and return the IDs of those still connected."""
         asked: dict[str, EndpointAcks] = {}
         try:
             async with asyncio.timeout(DRAIN_TIMEOUT):
@@ -103,7 +104,7 @@ class DrainBarrier:
         return [node_id for node_id, telling in asked.items() if not telling.closed]
 
     async def _wait_for_ready_nodes(self) -> None:
-        """Nodes that are on the way to another manager are waited for, too."""
+        """Wait for every ready node, including those that are reconnecting to another manager."""
         with suppress(TimeoutError):
             async with asyncio.timeout(DRAIN_TIMEOUT):
                 await self._flush_statuses()

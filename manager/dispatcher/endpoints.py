@@ -1,4 +1,4 @@
-"""What a service looks like on one network: its VIP, names, published ports and the tasks behind it. Pure functions."""
+"""Builds a service's endpoint on one network: its VIP, DNS names, published ports and backends. All functions are pure."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ from manager.store.indices import networks_of_service
 
 
 def endpoint_id(service_id: str, network_id: str) -> str:
-    """ServiceEndpoint.id."""
+    """Return the value of `ServiceEndpoint.id` for a service and a network."""
     return f"{service_id}/{network_id}"
 
 
 def task_endpoint_ids(task: Task) -> Iterable[str]:
-    """The endpoints that the task is, or will be, behind."""
+    """Return the IDs of the endpoints for which the task is or will be a backend."""
     return (endpoint_id(task.service_id, attachment.network_id) for attachment in task.networks_attachments)
 
 
 def build_endpoint(view: View, id: str) -> ServiceEndpoint | None:
-    """The endpoint by its id; None where the service is gone, is not on the network, or nothing leads to it from ingress."""
+    """Build the endpoint with this ID. Return None if the service is deleted, is not on the network, or has no port or route on ingress."""
     service_id, _, network_id = id.partition("/")
     service, network = view.get(Service, service_id), view.get(Network, network_id)
     if service is None or network is None or network_id not in networks_of_service(service):
@@ -52,7 +52,7 @@ def build_endpoint(view: View, id: str) -> ServiceEndpoint | None:
 
 
 def build_backend(task: Task | None, network_id: str) -> Backend | None:
-    """The task as others on the network see it, from its assignment until its end."""
+    """Return the task as a backend on the network, or None unless it is assigned and has not exited."""
     if task is None or not TaskState.ASSIGNED.order <= task.status.state.order <= TaskState.RUNNING.order:
         return None
     attachment = next((a for a in task.networks_attachments if a.network_id == network_id), None)
@@ -72,7 +72,7 @@ def build_backend(task: Task | None, network_id: str) -> Backend | None:
 
 
 def endpoints_affected_by_task(before: Task | None, after: Task | None) -> Iterable[str]:
-    """The endpoints that look different since `before` became `after`."""
+    """Yield the IDs of the endpoints that a task change affects."""
     task = after or before
     attachments = [a for t in (before, after) if t is not None for a in t.networks_attachments]
     for network_id in dict.fromkeys(a.network_id for a in attachments):
@@ -81,14 +81,14 @@ def endpoints_affected_by_task(before: Task | None, after: Task | None) -> Itera
 
 
 def endpoints_affected_by_node(view: View, before: Node | None, after: Node | None) -> Iterable[str]:
-    """The same for a node that went down or came back: nobody is led to the tasks on one that is down."""
+    """Return the IDs of the endpoints affected by a node going down or returning. Tasks on a down node receive no traffic."""
     if before is None or after is None or (before.status.state == "down") == (after.status.state == "down"):
         return ()
     return dict.fromkeys(key for task in view.find(Task, "node", after.id) for key in task_endpoint_ids(task))
 
 
 def _backends(view: View, service: Service, network_id: str) -> Iterable[Backend]:
-    """Where none is healthy, connections go to those that have started, if the service's tasks go on while they are unhealthy."""
+    """Yield the service's backends. If none is healthy and the service keeps unhealthy tasks running, all started tasks count as ready."""
     tasks = view.find(Task, "service", service.id)
     started = {task.id: task for task in tasks if _is_started(task) and not is_on_lost_node(view, task)}
     ready = {id for id, task in started.items() if _is_ready(task)}
@@ -105,14 +105,14 @@ def _is_ready(task: Task) -> bool:
 
 
 def _is_started(task: Task) -> bool:
-    """Whether its container runs, whatever its health check says."""
+    """Return whether the task's container is running, regardless of its health."""
     status = task.status
     runs = status.state is TaskState.RUNNING or (status.state is TaskState.STARTING and not status.healthy)
     return runs and task.desired_state is TaskState.RUNNING
 
 
 def _compose_container_names(service: Service, slot: int) -> list[str]:
-    """By which docker compose's containers of the project know this one."""
+    """Return the Docker Compose container name under which the project's other containers resolve this task."""
     labels, name = service.spec.labels, service.spec.name
     stack = labels.get(STACK_LABEL, "")
     return [f"{stack}-{name.removeprefix(f'{stack}_')}-{slot}"] if slot and COMPOSE_MODE_LABEL in labels else []
@@ -125,7 +125,7 @@ def _vip(service: Service, network_id: str) -> str:
 
 
 def _aliases(service: Service, network_id: str) -> list[str]:
-    """The name that the service chose for its container is one, too."""
+    """Return the service's aliases on the network, including its custom container name."""
     template = service.spec.task_template
     chosen = template.container_spec.container_name if template.container_spec else ""
     wanted = [n for n in (*template.networks, *service.spec.networks) if n.target == network_id]

@@ -1,4 +1,4 @@
-"""What nodes say of themselves goes into the store: those that come at the same time in one commit, as a whole cluster may."""
+"""Combines concurrent node updates into one commit, because all nodes of a cluster may reconnect at the same time."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from common.errors import VersionConflict
 from common.model import Node
 from manager.store.base import Put, Store
 
-BATCH_SIZE = 200  # nodes in one commit
+BATCH_SIZE = 200  # nodes per commit
 
 NodeEdit = Callable[[Node], Node]
 
@@ -22,7 +22,7 @@ class _PendingEdit:
 
 
 class NodeUpdateBatcher:
-    """Whoever comes while another one's commit is on its way waits for it, and then writes for all that wait."""
+    """Batches node updates. A caller waits for the commit in flight and then commits on behalf of all waiting callers."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -30,7 +30,10 @@ class NodeUpdateBatcher:
         self._commit_lock = asyncio.Lock()
 
     async def update(self, node_id: str, edit: NodeEdit) -> None:
-        """Return once the node is as `edit` makes it; nothing where it is so already, or gone. Raises Unavailable, NoSpace."""
+        """Apply `edit` to a node and wait for the commit.
+
+        Does nothing if the node is unchanged or deleted. Raises Unavailable, NoSpace.
+        """
         wish = _PendingEdit(node_id, edit)
         self._pending.append(wish)
         try:
@@ -42,7 +45,7 @@ class NodeUpdateBatcher:
                 self._pending.remove(wish)
 
     async def update_unbatched(self, node_id: str, edit: NodeEdit, *, leading: bool = False) -> None:
-        """The same in a commit of its own, tried until no loop's change comes in between."""
+        """Apply `edit` in a separate commit, retrying on version conflicts."""
         while (node := self._store.view().get(Node, node_id)) is not None:
             wanted = edit(node)
             if wanted == node:
@@ -54,7 +57,7 @@ class NodeUpdateBatcher:
             return
 
     async def _commit_batch(self, own: _PendingEdit) -> None:
-        """A batch with `own` in it: those that wait longest first."""
+        """Commit a batch of the oldest pending edits, always including `own`."""
         batch = self._pending[:BATCH_SIZE]
         if own not in batch:
             batch.append(own)

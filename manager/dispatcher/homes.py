@@ -1,4 +1,4 @@
-"""Which nodes are told of a volume's home, and what: those with the volume's data, and those that are to have it."""
+"""Builds the volume placements that are sent to the nodes that hold, or should hold, a volume's data."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from manager.store.indices import placement_node_ids
 
 
 def placement_for_node(view: View, id: str, node_id: str) -> VolumeHome | None:
-    """Of what nodes themselves say, only who has a copy at all: the rest would be told again and again. With the others' addresses."""
+    """Return the placement as it is sent to a node, with the addresses of the other nodes, or None if the node is not involved.
+
+    The reported states are reduced to which nodes have a replica. The rest changes constantly and would cause repeated updates.
+    """
     home = view.get(VolumeHome, id)
     if home is None or node_id not in placement_node_ids(home):
         return None
@@ -23,7 +26,7 @@ def placement_for_node(view: View, id: str, node_id: str) -> VolumeHome | None:
 
 
 def affected_nodes(changed: ObjectChange) -> set[str]:
-    """Ids of the nodes that may have to be told."""
+    """Return the IDs of the nodes that a placement change may affect."""
     return {
         id
         for home in (changed.before, changed.after)
@@ -33,7 +36,7 @@ def affected_nodes(changed: ObjectChange) -> set[str]:
 
 
 def placements_affected_by_node(view: View, changed: ObjectChange) -> Iterator[VolumeHome]:
-    """Those for which a node's address is another one now."""
+    """Yield the placements that involve a node whose peer address has changed."""
     nodes = [node for node in (changed.before, changed.after) if isinstance(node, Node)]
     if len({node.description.peers for node in nodes}) > 1:
         yield from view.find(VolumeHome, "node", changed.object.id)

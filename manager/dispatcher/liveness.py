@@ -1,8 +1,10 @@
-"""Which nodes live: READY from their session on, DOWN when no manager heard of them for the grace period.
+"""Tracks node liveness.
 
-Every manager hears its own sessions; followers pass on to the leader whom they heard, and it alone judges. Whoever judges
-must know that it has listened for a whole grace period: a new leader, one that was frozen and one that could not commit
-give every node a full one first, so that a blip restarts nothing.
+A node is READY once its session starts, and DOWN when no manager has received a heartbeat for the grace period.
+
+Each manager receives the heartbeats of its own sessions. Followers forward them to the leader, which alone marks nodes as down.
+The leader must have been receiving for a whole grace period first. After an election, a freeze or a failed commit, it restarts
+the grace period for every node, so that a brief outage reschedules nothing.
 """
 
 from __future__ import annotations
@@ -25,53 +27,47 @@ from manager.store.base import Put, Store, View
 
 replace = msgspec.structs.replace
 
-DEFAULT_GRACE_PERIOD = 5.0  # seconds of silence after which a node is down, where the cluster does not say
-HEARTBEATS_PER_GRACE_PERIOD = 5  # signs of life within the grace period
-MIN_HEARTBEAT_INTERVAL = (
-    0.3  # seconds between signs of life, at least: where a host is gone, the next one finds that out
-)
-CLUSTER_HEARTBEAT_RATE = 1000  # signs of life in a second, of a whole cluster: a larger one sends fewer, where that leaves BEATS in the grace period
-MANAGER_HEARTBEAT_RATE = 4000  # that one manager takes in a second, about: its workers send fewer than BEATS
-CHECKS_PER_GRACE_PERIOD = 20  # at all nodes, and at all sessions, within the grace period
-BATCH_SIZE = 100  # nodes in one commit
-FORWARD_TIMEOUT_RATIO = (
-    0.4  # of the grace period: within this time the leader answers whom it is told of; a busy one is slow
-)
-FORWARD_FAILURE_RATIO = (
-    0.5  # of the grace period: after this time a manager's nodes have to go to one whom the leader hears
-)
+DEFAULT_GRACE_PERIOD = 5.0  # seconds without a heartbeat before a node is down
+HEARTBEATS_PER_GRACE_PERIOD = 5
+MIN_HEARTBEAT_INTERVAL = 0.3  # seconds; kept short because a dead host is detected by the next heartbeat
+CLUSTER_HEARTBEAT_RATE = 1000  # per second; larger clusters slow down, but not below HEARTBEATS_PER_GRACE_PERIOD
+MANAGER_HEARTBEAT_RATE = 4000  # per second; takes precedence over HEARTBEATS_PER_GRACE_PERIOD
+CHECKS_PER_GRACE_PERIOD = 20  # scans of all nodes and all sessions
+BATCH_SIZE = 100  # nodes per commit
+FORWARD_TIMEOUT_RATIO = 0.4  # of the grace period; generous, because a busy leader is slow
+FORWARD_FAILURE_RATIO = 0.5  # of the grace period; then workers are sent to another manager
 FORWARD_FAILURE_REASON = "the leader does not hear of this manager's nodes"
 
 log = structlog.get_logger()
 
 
 def heartbeat_grace_period(view: View) -> float:
-    """Seconds of silence after which a node is down."""
+    """Return the seconds without a heartbeat after which a node is down."""
     cluster = next(iter(view.all(Cluster)), None)
     return cluster.spec.dispatcher.heartbeat_period / SECOND if cluster else DEFAULT_GRACE_PERIOD
 
 
 class HeartbeatTiming(NamedTuple):
-    """Seconds between a worker's signs of life, and without an answer after which it looks for another manager."""
+    """Holds a worker's heartbeat interval, and the response timeout (`silence`) after which it tries another manager, in seconds."""
 
     heartbeat: float
     silence: float
 
 
 def current_heartbeat_timing(view: View, sessions: int) -> HeartbeatTiming:
-    """That of a manager's workers while it has so many sessions."""
+    """Return the heartbeat timing for the workers of a manager that has this many sessions."""
     return compute_heartbeat_timing(heartbeat_grace_period(view), view.count(Node), sessions)
 
 
 def compute_heartbeat_timing(limit: float, nodes: int, sessions: int) -> HeartbeatTiming:
-    """With a grace period of `limit` seconds, in a cluster of so many nodes, of which a manager has so many sessions."""
+    """Compute the heartbeat timing from the grace period (`limit`, in seconds), the cluster size and the manager's session count."""
     beat = min(limit / HEARTBEATS_PER_GRACE_PERIOD, max(MIN_HEARTBEAT_INTERVAL, nodes / CLUSTER_HEARTBEAT_RATE))
     beat = min(max(beat, sessions / MANAGER_HEARTBEAT_RATE), limit * 0.4)
     return HeartbeatTiming(beat, max(2.2 * beat, min(2.0, limit * 0.4)))
 
 
 class ActiveTimeClock:
-    """Seconds for which this process listened: a clock that stands still while it sleeps or hangs for more than `gap` seconds."""
+    """A clock, in seconds, that excludes any period longer than `gap` during which this process was suspended or hung."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
@@ -88,7 +84,7 @@ class ActiveTimeClock:
 
 
 class NodeLiveness:
-    """`clock` in seconds, monotonic."""
+    """Records heartbeats and updates node statuses. `clock` is monotonic and returns seconds."""
 
     def __init__(
         self, store: Store, clock: Callable[[], float], others: RemoteManagers, readiness: ManagerReadiness
@@ -99,34 +95,37 @@ class NodeLiveness:
         self._readiness = readiness
         self.acks = HeartbeatAcks(store, clock)
         self._last_heartbeat: dict[str, float] = {}
-        self._unforwarded: set[str] = set()  # heard here, and not passed on yet
+        self._unforwarded: set[str] = set()  # nodes whose heartbeats are not yet forwarded
         self._forward_lock = asyncio.Lock()
-        self._first_seen: dict[str, float] = {}  # nodes that were never heard: since when they are known
+        self._first_seen: dict[str, float] = {}  # when nodes without any heartbeat were first seen
         self._node_updates = NodeUpdateBatcher(store)
-        self._grace_start = clock()  # nobody can have been silent since before that
+        self._grace_start = clock()  # no grace period starts before this time
         self._last_check = clock()
-        self._grace_period = 0.0  # the grace period at the last look
+        self._grace_period = 0.0  # grace period at the previous check
         self._active_clock = ActiveTimeClock(clock)
-        self._last_heartbeat_active: dict[str, float] = {}  # when nodes were heard, by that clock
-        self._term, self._term_start = 0, 0.0  # this leadership, and since when it listens
+        self._last_heartbeat_active: dict[str, float] = {}  # last heartbeat per node, by the active clock
+        self._term, self._term_start = 0, 0.0  # current term, and its start by the active clock
 
     def record_local_heartbeat(self, node_id: str) -> None:
-        """A session of this manager was heard."""
+        """Record a heartbeat from one of this manager's sessions."""
         self.record_heartbeats([node_id])
         self._unforwarded.add(node_id)
 
     def record_heartbeats(self, nodes: Iterable[str]) -> LeaderHeartbeatAck:
-        """Other managers heard these. What they are told of it."""
+        """Record heartbeats for these nodes, and return the receipt for the manager that forwarded them."""
         now, listening = self._clock(), self._active_clock()
         for node_id in nodes:
             self._last_heartbeat[node_id], self._last_heartbeat_active[node_id] = now, listening
         return self.acks.make_receipt()
 
     async def register_node(self, node_id: str, hello: Hello, address: str) -> None:
-        """The node's session began: it is ready, and this is what it says of itself. Guests that it no longer has lose
-        their places. `address` is empty where the connection has none. Raises Unavailable, NoSpace."""
+        """Mark a node as ready at the start of its session, and store its description.
+
+        Attached containers that the node no longer has are removed. `address` is empty if the connection has none. Raises
+        Unavailable, NoSpace.
+        """
         self.record_local_heartbeat(node_id)
-        await self.forward_heartbeats()  # the leader would take a node that it has not heard of for one that is down
+        await self.forward_heartbeats()  # otherwise the leader would mark the node as down again
 
         def mark_ready(node: Node) -> Node:
             status = NodeStatus(state="ready", addr=address or _manager_host(node) or node.status.addr)
@@ -139,13 +138,13 @@ class NodeLiveness:
         await self._node_updates.update(node_id, lambda node: replace(node, description=description))
 
     async def run(self) -> None:
-        """Pass on whom this manager heard, and as leader find the nodes that fell silent."""
+        """Forward heartbeats to the leader and, as the leader, detect failed nodes."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._run_forwarder(), name="pass on who was heard")
             group.create_task(self._run_failure_detector(), name="judge who lives")
             group.create_task(self.acks.run(), name="know who leads")
 
-    # -- a follower's part
+    # -- follower
 
     async def _run_forwarder(self) -> None:
         while True:
@@ -158,8 +157,8 @@ class NodeLiveness:
             )
 
     async def forward_heartbeats(self) -> None:
-        """Tell the leader all news. Raises Unavailable; without a known leader there is nobody to tell, for a while."""
-        async with self._forward_lock:  # whoever waits here meanwhile finds its news told
+        """Forward pending heartbeats to the leader. Raises Unavailable. If no leader is known, only a readiness failure is recorded."""
+        async with self._forward_lock:  # callers that queue here share one request
             if not self._unforwarded:
                 return
             leader = self._other_managers.leader()
@@ -178,21 +177,20 @@ class NodeLiveness:
                 self.acks.record_leader_receipt(signs, hearing)
             except Unavailable:
                 self._unforwarded |= news
-                waited = min(
-                    self._clock() - asked, period * FORWARD_TIMEOUT_RATIO
-                )  # not the time for which this process was frozen
+                waited = min(self._clock() - asked, period * FORWARD_TIMEOUT_RATIO)  # excludes time spent frozen
                 self._readiness.report_failure(FORWARD_FAILURE_REASON, period * FORWARD_FAILURE_RATIO - waited)
                 raise
             self._readiness.clear_failure(FORWARD_FAILURE_REASON)
 
-    # -- the leader's part
+    # -- leader
 
     def heartbeat_age(self, node_id: str) -> float:
-        """Seconds for which this leader surely heard nothing of a node, whoever has its session; 0 where this manager does not lead. A new
-        leader begins to count anew; time in which it did not listen does not count.
+        """Return the seconds for which this leader is certain to have received no heartbeat from a node, through any manager.
 
-        What is decided by it has to be committed with `leading`, and together with a Put of the node, which is down, as it was seen: so
-        a node that came back in between is found.
+        Returns 0 on a follower. The count restarts with each term and excludes time during which this process was not running.
+
+        A decision based on this value must be committed with `leading`, together with a Put of the down node as it was read. The
+        commit then fails if the node has returned in the meantime.
         """
         term, now = self._store.term(), self._active_clock()
         if term != self._term:
@@ -209,7 +207,7 @@ class NodeLiveness:
                 await asyncio.sleep(heartbeat_grace_period(self._store.view()) / CHECKS_PER_GRACE_PERIOD)
 
     def restart_grace_period(self) -> None:
-        """Every node has a full grace period from now on."""
+        """Give every node a full grace period, starting now."""
         self._grace_start = self._clock()
 
     async def _check_nodes(self) -> None:
@@ -221,10 +219,10 @@ class NodeLiveness:
             for start in range(0, len(found), BATCH_SIZE):
                 await self._write_statuses(view, found[start : start + BATCH_SIZE])
         except (Unavailable, NoSpace):
-            self.restart_grace_period()  # beats may have been as stuck as this
+            self.restart_grace_period()  # heartbeats may have been blocked too
 
     async def _write_statuses(self, view: View, found: Sequence[tuple[str, NodeStatus]]) -> None:
-        """In one commit, or one by one where a loop changed one of the nodes in between."""
+        """Write the statuses in one commit, or one at a time after a version conflict."""
         nodes = [(view.get(Node, id), status) for id, status in found]
         try:
             await self._store.commit([Put(replace(n, status=status)) for n, status in nodes if n], leading=True)
@@ -235,20 +233,23 @@ class NodeLiveness:
                 )  # type: ignore[misc]
 
     def account_for_stalls(self, limit: float) -> None:
-        """Look at the clock: a judge that slept much longer than it meant, or could not serve, has not listened. Of a shorter
-        grace period than at the last look the workers have not heard yet."""
+        """Restart the grace period if heartbeats may have been missed.
+
+        That is the case if this check is late, if the manager is not ready, or if the period was shortened and the workers do not
+        know yet.
+        """
         now, self._active_clock.gap = (
             self._clock(),
             limit / CHECKS_PER_GRACE_PERIOD + limit / HEARTBEATS_PER_GRACE_PERIOD,
         )
-        self.heartbeat_age("")  # a new leader counts from now on
+        self.heartbeat_age("")  # starts the count for a new term
         late = now - self._last_check > self._active_clock.gap
         if late or limit < self._grace_period or self._readiness.unready_reason:
             self._grace_start = now
         self._last_check, self._grace_period = now, limit
 
     def find_status_changes(self, view: View, limit: float) -> dict[str, NodeStatus]:
-        """Nodes whose status is not what was heard of them: silent for `limit` seconds, or back."""
+        """Return the new status of each node that has sent no heartbeat for `limit` seconds, or has returned."""
         now = self._clock()
         found = {}
         for node in view.all(Node):
@@ -265,5 +266,5 @@ class NodeLiveness:
 
 
 def _manager_host(node: Node) -> str:
-    """Of a manager, whose own session has no address."""
+    """Return the host of a manager's advertised address, because its local session has no remote address."""
     return node.manager_status.addr.rpartition(":")[0].strip("[]") if node.manager_status else ""

@@ -1,4 +1,4 @@
-"""What a node is told of its own membership: the role it is wanted in, where managers are, whom to trust."""
+"""Builds the membership update for a node: its desired role, the manager addresses and the trusted roots."""
 
 from __future__ import annotations
 
@@ -14,26 +14,28 @@ from manager.store.base import ObjectChange, Store, View
 
 UnlockKeyGetter = Callable[[Cluster], str | None]
 GrantKeyGetter = Callable[[str], bytes]
-REMOVED_NODE_WINDOW = timedelta(seconds=2 * grants.GRANT_LIFETIME)  # longer than any grant is good for
-MAX_REMOVED_NODES = 100  # removed nodes of which nodes are told
+REMOVED_NODE_WINDOW = timedelta(seconds=2 * grants.GRANT_LIFETIME)  # longer than the lifetime of any grant
+MAX_REMOVED_NODES = 100  # per update
 
 
 class MembershipUpdates:
-    """What all nodes share is found once per change, however many ask; `concerns_all` tells which changes those are."""
+    """Builds membership updates. The parts that all nodes share are cached until a change for which `affects_all_members` is true."""
 
     def __init__(self, store: Store, unlock_key: UnlockKeyGetter, grant_key: GrantKeyGetter) -> None:
         self._store = store
         self._unlock_key = unlock_key
         self._grant_key = grant_key
         self._managers: list[str] | None = None
-        self._removed: list[str] = []  # found with the managers
+        self._removed: list[str] = []  # cached together with `_managers`
 
     def invalidate(self) -> None:
-        """What all nodes share has changed."""
         self._managers = None
 
     def for_node(self, node_id: str, *, locked: bool = False) -> wire.MembershipUpdate | None:
-        """None for a node that is gone, and in a cluster of one that nobody has made. A locked one does not hear by what it opens."""
+        """Return a node's update, or None if the node is deleted or the cluster is an uninitialized single node.
+
+        A `locked` manager receives neither the unlock key nor the cluster key's digest.
+        """
         view = self._store.view()
         node, cluster = view.get(Node, node_id), next(iter(view.all(Cluster)), None)
         if node is None or cluster is None or cluster.root_ca is None:
@@ -65,8 +67,8 @@ class MembershipUpdates:
 
 
 def affects_all_members(changed: ObjectChange) -> bool:
-    """Whether every node has to hear of it: the cluster's own change, and managers that come and go, or have got the cluster's key."""
-    if isinstance(changed.object, Task):  # by far the most
+    """Return whether the cluster object changed, or a manager's status or known keys did."""
+    if isinstance(changed.object, Task):  # by far the most common case
         return False
     before, after = changed.before, changed.after
     known = [
@@ -77,7 +79,7 @@ def affects_all_members(changed: ObjectChange) -> bool:
 
 
 def affects_own_membership(changed: ObjectChange) -> bool:
-    """Whether the node that changed has to hear of it: its role, and what it tells of its trust."""
+    """Return whether a node's role or TLS information changed, which requires an update for that node."""
     before, after = changed.before, changed.after
     if not isinstance(before, Node) or not isinstance(after, Node):
         return False

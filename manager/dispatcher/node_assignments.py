@@ -1,7 +1,7 @@
-"""One node's assignments: what its worker was told, and what has to be told next.
+"""Tracks the assignments that one node has been sent, and computes the next incremental update.
 
-Marks say that an object may have changed; `take` compares the marked objects with what was told. Work is per mark, never
-per task of the node.
+Objects that may have changed are marked dirty, and `take_changes` compares them with what was sent. The work is proportional to
+the number of dirty objects, not to the node's tasks.
 """
 
 from __future__ import annotations
@@ -38,7 +38,8 @@ from manager.store.indices import referenced_config_ids, referenced_secret_ids
 
 replace = msgspec.structs.replace
 
-# Tasks decide about networks, secrets and configs, networks about endpoints and peers, homes about targets: what decides comes first.
+# Kinds are in dependency order: tasks determine networks, secrets and configs, networks determine endpoints and peers, and
+# placements ("homes") determine backup targets.
 ASSIGNMENT_KINDS = (
     "tasks",
     "networks",
@@ -59,7 +60,10 @@ ObjectRef = tuple[str, str]  # (kind, id)
 
 
 class NodeAssignments:
-    """`marked` is called when something is marked; `closed` with the reason when the session has to end."""
+    """Holds one node's assignments.
+
+    `marked` is called when an object becomes dirty, and `closed` with a reason when the session must end.
+    """
 
     def __init__(
         self, node_id: str, directory: SubscriptionIndex, marked: Callable[[], None], closed: Callable[[str], None]
@@ -70,8 +74,8 @@ class NodeAssignments:
         self._on_dirty = marked
         self._sent: dict[str, dict[str, Any]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._dirty: dict[str, dict[str, None]] = {kind: {} for kind in ASSIGNMENT_KINDS}
-        self._task_dependencies: dict[str, frozenset[ObjectRef]] = {}  # by task
-        self._ref_counts: Counter[ObjectRef] = Counter()  # how many tasks of this node need it
+        self._task_dependencies: dict[str, frozenset[ObjectRef]] = {}  # by task ID
+        self._ref_counts: Counter[ObjectRef] = Counter()  # number of this node's tasks that need each object
 
     def mark_dirty(self, kind: str, id: str) -> None:
         self._dirty[kind][id] = None
@@ -79,11 +83,10 @@ class NodeAssignments:
 
     @property
     def has_dirty_endpoints(self) -> bool:
-        """Whether services' endpoints may have changed that were not told yet."""
         return bool(self._dirty["endpoints"])
 
     def take_snapshot(self, view: View) -> Assignments:
-        """Everything, for a session that begins."""
+        """Return all assignments, for the start of a session."""
         for task in view.find(Task, "node", self.node_id):
             self._dirty["tasks"][task.id] = None
         for network in view.all(Network):
@@ -105,7 +108,7 @@ class NodeAssignments:
         return changed
 
     def take_changes(self, view: View) -> tuple[Assignments, dict[str, list[str]]]:
-        """What changed and what went since the last take; both count as told now."""
+        """Return the objects changed and the IDs removed since the last call, and record both as sent."""
         changed: dict[str, dict[str, Any]] = {}
         removed: dict[str, list[str]] = {}
         for kind in ASSIGNMENT_KINDS:
@@ -115,15 +118,15 @@ class NodeAssignments:
         return Assignments(**changed), {kind: ids for kind, ids in removed.items() if ids}
 
     def has_current_placements(self, view: View) -> bool:
-        """Whether what the node was told of volumes' homes is as it is now."""
+        """Return whether the volume placements sent to the node match `view`."""
         return all(homes.placement_for_node(view, id, self.node_id) == home for id, home in self._sent["homes"].items())
 
     def digest(self) -> str:
-        """Of all that was told."""
+        """Return the digest of all assignments sent so far."""
         return assignments_digest(Assignments(**self._sent))
 
     def unsubscribe_all(self) -> None:
-        """The session is over."""
+        """Drop all subscriptions at the end of the session."""
         for kind in SUBSCRIBED_KINDS:
             for id in self._sent[kind]:
                 self._subscriptions.unsubscribe(kind, id, self)
@@ -182,7 +185,10 @@ class NodeAssignments:
         return self._subscriptions.endpoint(view, id) if on_network else None
 
     def _desired_peer(self, view: View, id: str) -> Peer | None:
-        """Others' containers, and the node's own address; of its own containers it knows."""
+        """Return the peer unless it is one of the node's own containers, which the node already knows.
+
+        The node's own address is included.
+        """
         if peers.peer_network_id(id) not in self._sent["networks"]:
             return None
         peer = self._subscriptions.peer(view, id)
@@ -210,7 +216,7 @@ class NodeAssignments:
             resolved = replace(resolved, has_account=accounts.has_credentials(view, service), **own)
         told = self._sent["tasks"].get(id)
         if resolved.spec is None and told is not None:
-            # Its service is gone; what the task runs stays what it was.
+            # The service was deleted, so keep the spec that was last sent.
             resolved = replace(resolved, spec=told.spec)
         return resolved
 
@@ -226,9 +232,9 @@ class NodeAssignments:
             self._dirty[need[0]][need[1]] = None
 
     def _mark_draining_endpoints(self, id: str, task: Task | None) -> None:
-        """A task that is told to stop loses its connections in the same message: its node waits for that before it stops it.
+        """Remove a stopping task from its endpoints in the same message, because its node drains connections before it stops the task.
 
-        The view may be ahead of what the directory has followed, so this cannot be left to the directory alone.
+        The view may be ahead of the events that the subscription index has processed, so the index alone cannot guarantee this.
         """
         told = self._sent["tasks"].get(id)
         if told is not None and _should_serve(told) and not _should_serve(task):
@@ -258,7 +264,7 @@ class NodeAssignments:
 
 
 def _dependencies_of(task: Task | None) -> frozenset[ObjectRef]:
-    """What the worker must have to run the task; nothing once it ended."""
+    """Return the objects that the worker needs to run the task, or none once it has exited."""
     if task is None or task.status.state.terminal:
         return frozenset()
     needs = [
@@ -280,7 +286,7 @@ def _blob_assignment(content: RegistryContent | None, node_id: str) -> BlobAssig
 
 
 def _attached_network_ids(view: View, node_id: str) -> frozenset[str]:
-    """Networks that the node's guests are on."""
+    """Return the IDs of the networks that the node's attached containers use."""
     node = view.get(Node, node_id)
     return frozenset(guest.network_id for guest in node.guests) if node else frozenset()
 
@@ -290,5 +296,5 @@ def _should_serve(task: Task | None) -> bool:
 
 
 def _without_status(task: Task) -> Task:
-    """Without what the worker itself reports, as wire.digest leaves it out."""
+    """Return the task without the fields that change with worker reports, which wire.digest also ignores."""
     return replace(task, status=TaskStatus(), version=Version(), updated_at=EPOCH)

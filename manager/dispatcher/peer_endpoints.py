@@ -1,7 +1,4 @@
-"""What a dispatcher answers to other managers: heard nodes, whether a session is alive, a task's log, usage.
-
-See manager/remote/managers.py.
-"""
+"""Serves the dispatcher's manager-to-manager HTTP API. The client is manager/remote/managers.py."""
 
 from __future__ import annotations
 
@@ -30,30 +27,30 @@ from manager.remote.managers import (
 )
 from manager.usage.points import UsagePoint
 
-MISDIRECTED_REQUEST = 421  # the status of a manager that does not lead
+MISDIRECTED_REQUEST = 421  # returned by a manager that is not the leader
 
 
 class LocalDispatcher(Protocol):
     def record_heartbeats(self, nodes: Sequence[str]) -> LeaderHeartbeatAck | None:
-        """Other managers heard these nodes. None where this one does not lead."""
+        """Record heartbeats forwarded by another manager. Return None if this manager is not the leader."""
 
     async def has_other_live_instance(self, node_id: str, instance: str) -> bool:
-        """Whether a session here, of another instance than this of the node, is alive."""
+        """Return whether a different instance of the node has a live session here."""
 
     async def wait_for_local_nodes(self, revision: int) -> list[str]:
-        """See draining.Drain.here."""
+        """See DrainBarrier.wait_for_local_nodes."""
 
     def open_local_log(self, node_id: str, options: wire.LogRequest) -> AsyncGenerator[wire.LogChunk, None] | None:
-        """The log of a task of the node; None where that has no session here."""
+        """Return the log stream of one of the node's tasks, or None if the node has no session here."""
 
     async def check_local_node_network(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport | None:
-        """What the node says of its network; None where it has no session here. Raises Unavailable."""
+        """Return the node's network report, or None if it has no session here. Raises Unavailable."""
 
     async def query_local_usage(self, since: int, step: int, services: frozenset[str] | None) -> list[UsagePoint]:
-        """What the nodes with sessions here have used."""
+        """Return the usage reported to this manager."""
 
     async def query_local_loads(self, wanted: LoadRequests) -> dict[str, wire.LoadReport]:
-        """What tasks on the nodes with sessions here use."""
+        """Return the task loads of the nodes that have a session here."""
 
 
 def routes(dispatcher: LocalDispatcher) -> list[web.RouteDef]:

@@ -1,6 +1,7 @@
-"""Who has which addresses on a network, and at which host: what nodes need to reach one another's containers. Pure functions.
+"""Builds overlay network peers, which map container addresses to hosts so that nodes can reach each other's containers.
 
-A peer's id is its network's with its owner's: a task's id, a node's, or, for a user's container, node and container.
+A peer ID is "<network ID>/<owner>". The owner is a task ID, a node ID, or "<node ID>@<container ID>" for an attached container.
+All functions are pure.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from common.model import AttachedContainer, Cluster, Network, Node, Task, TaskSt
 from common.wire import Peer
 from manager.store.base import View
 
-_CONTAINER_SEPARATOR = "@"  # between node and container
+_CONTAINER_SEPARATOR = "@"  # between the node ID and the container ID
 
 
 def peer_network_id(id: str) -> str:
@@ -19,7 +20,7 @@ def peer_network_id(id: str) -> str:
 
 
 def build_peer(view: View, id: str) -> Peer | None:
-    """The peer by its id; None where there is none (any more), or where its node has no data path."""
+    """Build the peer with this ID. Return None if it does not exist or its node has no data path address."""
     network_id, _, owner = id.partition("/")
     node_id = owner.partition(_CONTAINER_SEPARATOR)[0]
     if (task := view.get(Task, owner)) is not None:
@@ -45,12 +46,11 @@ def build_peer(view: View, id: str) -> Peer | None:
 
 
 def data_path_address(node: Node | None) -> str:
-    """What the node says, or where its session came from."""
+    """Return the node's advertised data path address, or else the source address of its session."""
     return node.description.data_path or node.status.addr if node is not None else ""
 
 
 def peer_ids_on_network(view: View, network_id: str) -> Iterator[str]:
-    """Ids of all peers on the network."""
     for task in view.find(Task, "network", network_id):
         yield from (id for id in _task_addresses(task) if peer_network_id(id) == network_id)
     for node in view.find(Node, "network", network_id):
@@ -58,13 +58,16 @@ def peer_ids_on_network(view: View, network_id: str) -> Iterator[str]:
 
 
 def peers_affected_by_task(before: Task | None, after: Task | None) -> Iterable[str]:
-    """Ids of the peers that look different since `before` became `after`."""
+    """Return the IDs of the peers that a task change affects."""
     nodes = {task.node_id for task in (before, after) if task is not None}
     return _changed_ids(_task_addresses(before), _task_addresses(after), everything=len(nodes) > 1)
 
 
 def peers_affected_by_node(view: View, before: Node | None, after: Node | None) -> Iterable[str]:
-    """The same for a node: with another data path, all that is on it, with other keys, all on encrypted networks."""
+    """Yield the IDs of the peers that a node change affects.
+
+    A new data path address affects all peers on the node, and new WireGuard keys affect those on encrypted networks.
+    """
     moved = data_path_address(before) != data_path_address(after)
     rekeyed = _wireguard_keys(before) != _wireguard_keys(after)
     if moved or rekeyed:
@@ -108,14 +111,14 @@ def _changed_ids(
 
 
 def _task_addresses(task: Task | None) -> dict[str, Sequence[str]]:
-    """Its addresses by peer id, from its assignment until its end."""
+    """Return the task's addresses by peer ID, or nothing unless it is assigned and has not exited."""
     if task is None or not TaskState.ASSIGNED.order <= task.status.state.order <= TaskState.RUNNING.order:
         return {}
     return {f"{a.network_id}/{task.id}": a.addresses for a in task.networks_attachments if a.addresses}
 
 
 def _container_names(node: Node | None) -> dict[str, list[str]]:
-    """Names of the node's guests by peer id."""
+    """Return the DNS names of the node's attached containers by peer ID."""
     return {_container_peer_id(node, guest): guest.names for guest in node.guests} if node is not None else {}
 
 

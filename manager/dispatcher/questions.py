@@ -1,4 +1,4 @@
-"""Questions to a worker: each goes over the node's session, its answer comes back to who asked."""
+"""Sends requests to a worker over its session and routes each response back to the caller."""
 
 from __future__ import annotations
 
@@ -24,21 +24,21 @@ from common.wire import (
 )
 
 LogControlMessage = LogRequest | LogMore | LogCancel
-NETWORK_CHECK_TIMEOUT = 60.0  # seconds that a node may take to examine its network
-LOAD_QUERY_TIMEOUT = 5.0  # the same to say what its tasks use
+NETWORK_CHECK_TIMEOUT = 60.0  # seconds
+LOAD_QUERY_TIMEOUT = 5.0  # seconds
 RequestT = TypeVar("RequestT", bound=NetworkRequest | LoadRequest)
 ResponseT = TypeVar("ResponseT", bound=NetworkReport | LoadReport)
 
 
 class LogStreams:
-    """Logs of tasks: the requests that are open on one session."""
+    """Multiplexes the task log streams of one session."""
 
     def __init__(self, send: Callable[[LogControlMessage], None]) -> None:
         self._send = send
         self._open: dict[str, asyncio.Queue[LogChunk]] = {}
 
     def receive(self, chunk: LogChunk) -> None:
-        """Raises InvalidArgument where the worker sends more than the reader has room for."""
+        """Queue a chunk for its reader. Raises InvalidArgument if the worker exceeds the flow control window."""
         queue = self._open.get(chunk.id)
         if queue is not None and queue.qsize() > LOG_WINDOW:
             raise InvalidArgument(f"more than {LOG_WINDOW} chunks of one log at once")
@@ -46,12 +46,12 @@ class LogStreams:
             queue.put_nowait(chunk)
 
     def close(self) -> None:
-        """The session is over: so are its streams."""
+        """End all open streams with an error, because the session has closed."""
         for id, queue in self._open.items():
             queue.put_nowait(LogChunk(id=id, end=True, error="the connection to the task's node was lost", lost=True))
 
     async def read(self, options: LogRequest) -> AsyncGenerator[LogChunk, None]:
-        """The chunks of one log, up to and with the one that ends it."""
+        """Yield the chunks of one log, including the final chunk."""
         request = msgspec.structs.replace(options, id=object_id())
         with self._stream(request) as queue:
             while True:
@@ -79,7 +79,7 @@ def node_unreachable_error(node_id: str) -> Unavailable:
 
 
 class WorkerRpc(Generic[RequestT, ResponseT]):
-    """Those of one kind that are open on one session. `send` brings one to the worker, who may take `patience` seconds."""
+    """Tracks one session's pending requests of one type. `send` delivers a request, and `patience` is the response timeout in seconds."""
 
     def __init__(self, send: Callable[[RequestT], None], patience: float) -> None:
         self._send = send
@@ -87,7 +87,7 @@ class WorkerRpc(Generic[RequestT, ResponseT]):
         self._pending: dict[str, asyncio.Future[ResponseT]] = {}
 
     async def call(self, request: RequestT) -> ResponseT:
-        """Raises Unavailable where no answer comes."""
+        """Send a request and return the response. Raises Unavailable on timeout or connection loss."""
         asked = msgspec.structs.replace(request, id=object_id())
         answer: asyncio.Future[ResponseT] = asyncio.get_running_loop().create_future()
         self._pending[asked.id] = answer
@@ -106,7 +106,7 @@ class WorkerRpc(Generic[RequestT, ResponseT]):
             answer.set_result(report)
 
     def close(self) -> None:
-        """The session is over."""
+        """Fail all pending requests, because the session has closed."""
         for answer in self._pending.values():
             if not answer.done():
                 answer.set_exception(Unavailable("the connection to it was lost"))

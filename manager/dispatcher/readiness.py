@@ -1,7 +1,7 @@
-"""Whether this manager may serve sessions: it hears of what the others commit, and the leader hears of it.
+"""Decides whether this manager may serve sessions, which requires that it receives commits and can reach the leader.
 
-A manager that was cut off, or whose disk stalls, would show its workers an old state and let them seem silent: after a
-few seconds it sends them to another manager.
+A manager that is partitioned or has a stalled disk would serve stale state and make its workers appear to be down. After a few
+seconds, it sends them to another manager.
 """
 
 from __future__ import annotations
@@ -12,42 +12,44 @@ from collections.abc import Callable
 from common.errors import NoSpace, Unavailable
 from manager.store.base import Store
 
-PROBE_INTERVAL = 1.0  # seconds between two questions to the store
-MAX_PROBE_POLLS = 60  # at an answer that is due
-FAILURE_TOLERANCE = 3.0  # seconds that something may fail: longer than a change of leader takes
+PROBE_INTERVAL = 1.0  # seconds
+MAX_PROBE_POLLS = 60  # spread over FAILURE_TOLERANCE
+FAILURE_TOLERANCE = 3.0  # seconds; longer than a leader election
 
 
 class ManagerReadiness:
-    """What fails, and since when by `clock` (seconds). Each part of the manager names its own failures."""
+    """Tracks ongoing failures, which each component reports under its own description. `clock` returns seconds."""
 
     def __init__(self, store: Store, clock: Callable[[], float]) -> None:
         self._store = store
         self._clock = clock
-        self._failing: dict[str, tuple[float, float]] = {}  # what → (since when, for how long it may)
+        self._failing: dict[str, tuple[float, float]] = {}  # description → (start time, tolerance)
 
     def clear_failure(self, what: str) -> None:
         self._failing.pop(what, None)
 
     def report_failure(self, what: str, patience: float = FAILURE_TOLERANCE) -> None:
-        """`what` as a sentence about this manager."""
+        """Record a failure that makes the manager unready once it has lasted `patience` seconds. `what` is the reason shown to workers."""
         since, _ = self._failing.get(what, (self._clock(), 0.0))
         self._failing[what] = since, patience
 
     @property
     def unready_reason(self) -> str:
-        """Why this manager may not serve sessions; empty where it may."""
+        """The reason why this manager may not serve sessions, or "" if it is ready."""
         now = self._clock()
         return next((what for what, (since, patience) in self._failing.items() if now - since >= patience), "")
 
     async def run(self) -> None:
-        """Probe the store, for ever."""
         while True:
             await self._probe()
             await asyncio.sleep(PROBE_INTERVAL)
 
     async def _probe(self) -> None:
-        """Ask the store, and once only: a new question would be the last one again where many wait. Looks are counted, not seconds: a
-        manager that is busy with its workers is slow in all it does, and sending them away would bring them all back at once."""
+        """Issue one store barrier and wait for it. It is not reissued, because a new request would go to the back of the queue.
+
+        The timeout counts polls instead of seconds. A manager that is busy with its workers is slow at everything, and
+        disconnecting them would only make them all reconnect together.
+        """
         what = "this manager has lost the others"
         asked = asyncio.ensure_future(self._store.barrier())
         try:

@@ -1,6 +1,7 @@
-"""One worker's session over one WebSocket: a reader that hands on what comes, a writer that sends what is due.
+"""Runs one worker's session over a WebSocket, with one task that reads messages and one that writes them.
 
-The writer alone waits for the connection: what changes meanwhile is only marked, so a slow worker costs no memory.
+Only the writer blocks on the connection. Changes made in the meantime are merely marked dirty, so a slow worker does not increase
+memory use.
 """
 
 from __future__ import annotations
@@ -40,9 +41,9 @@ from manager.sharing.sharing import BlobTracker
 from manager.store.base import Store
 from manager.usage.recorder import UsageRecorder
 
-RETRY_DELAY = 0.5  # seconds until a node's arrival is written again that no quorum took
+RETRY_DELAY = 0.5  # seconds before a failed node registration is retried
 
-MAX_PENDING_REQUESTS = 100  # of one worker that wait for their answers
+MAX_PENDING_REQUESTS = 100  # per worker
 
 EMPTY_HEARTBEAT = wire.encode(wire.Beat())
 
@@ -51,7 +52,7 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True)
 class SessionContext:
-    """What all sessions of a dispatcher share. `rhythm`: of their workers' signs of life, at present."""
+    """Holds the components that all sessions of a dispatcher share. `rhythm` returns the current heartbeat timing."""
 
     store: Store
     directory: SubscriptionIndex
@@ -68,8 +69,10 @@ class SessionContext:
 
 
 class WorkerSession:
-    """Open from Hello to the end of the connection. `admit` is called once the worker is welcomed: it raises where the
-    session may not go on. The parts are the dispatcher's. `locked`: the node is a manager that lacks its keys."""
+    """Serves one worker from its Hello until the connection closes.
+
+    `locked` means that the node is a manager whose keys are still locked.
+    """
 
     def __init__(
         self, socket: web.WebSocketResponse, hello: wire.Hello, parts: SessionContext, *, locked: bool = False
@@ -82,7 +85,7 @@ class WorkerSession:
         )
         self.load_queries = WorkerRpc[wire.LoadRequest, wire.LoadReport](self._queue_control, LOAD_QUERY_TIMEOUT)
         self.last_message_at = parts.clock()
-        self._hello = hello  # with the newest description
+        self._hello = hello  # updated with the latest description
         self._registered = False
         self._locked = locked
         self._socket = socket
@@ -96,43 +99,43 @@ class WorkerSession:
         self._request_tasks: set[asyncio.Task[None]] = set()
         self._has_volume_states = False
         self._wake = asyncio.Event()
-        self._message_received = asyncio.Event()  # since somebody asked whether the worker lives
+        self._message_received = asyncio.Event()  # set by every message from the worker
         self._started = False
         self._close_reason = ""
         self._sequence = 0
-        self._heartbeat_timing = parts.rhythm()  # as the worker was told
+        self._heartbeat_timing = parts.rhythm()  # as last sent to the worker
         self._heartbeat = SessionHeartbeat()
         self._heartbeat_due = False
         self._sending = self._changes_due = False
-        self._membership: wire.MembershipUpdate | None = None  # as it was told
+        self._membership: wire.MembershipUpdate | None = None  # as last sent to the worker
         self._membership_due = True
 
     def mark_membership_dirty(self) -> None:
-        """It may be another one now."""
+        """Make the writer send a membership update if it has changed."""
         self._membership_due = True
         self._wake_writer()
 
     def request_blob_inventory(self) -> None:
-        """The worker is to tell again which blobs it holds."""
+        """Request that the worker report all of its blobs again."""
         self._queue_control(wire.Recount())
 
     def close(self, reason: str) -> None:
-        """End the session; the worker hears why."""
+        """Close the session and send `reason` to the worker."""
         self._close_reason = reason
         self._wake_writer()
 
     def push_heartbeat_timing(self) -> None:
-        """The worker must send signs of life more often, at once."""
+        """Send the current heartbeat timing to the worker immediately."""
         self._heartbeat_due = True
         self._wake_writer()
 
     async def is_alive(self, beats: float) -> bool:
-        """Whether the worker says something within the time of so many signs of life."""
+        """Return whether the worker sends a message within `beats` heartbeat intervals."""
         self._message_received.clear()
         return await wait_event(beats * self._heartbeat_timing.heartbeat, self._message_received)
 
     async def run(self, address: str, admit: Callable[[WorkerSession], Awaitable[None]]) -> None:
-        """Serve until either side ends it."""
+        """Serve until either side closes the session. `admit` is called after the welcome and raises to reject the session."""
         try:
             async with asyncio.TaskGroup() as self._group:
                 group = self._group
@@ -150,7 +153,7 @@ class WorkerSession:
             self.endpoint_acks.close()
 
     async def _start(self, address: str, admit: Callable[[WorkerSession], Awaitable[None]]) -> None:
-        """Bring the view up to date: a manager that is behind would take tasks from the worker that another gave it."""
+        """Admit the session and catch up with the store first, because a stale view would revoke tasks that another manager assigned."""
         await admit(self)
         self._context.directory.register(self._assignments)
         await self._context.store.barrier()
@@ -171,7 +174,10 @@ class WorkerSession:
             await self._context.liveness.update_description(self.node_id, self._hello.description)
 
     async def _update_description(self, description: NodeDescription) -> None:
-        """Before the arrival is recorded it waits for that, which would put the older description in its place."""
+        """Store a new description.
+
+        Until the node is registered this is deferred, because registration would overwrite it with the older one.
+        """
         self._hello = replace(self._hello, description=description)
         if self._registered:
             await self._context.liveness.update_description(self.node_id, description)
@@ -217,7 +223,7 @@ class WorkerSession:
                 self._handle_request(message)
 
     def _handle_request(self, question: wire.BlobSourceRequest | wire.Drain) -> None:
-        """Its answer may have to come from another manager, for which nothing else waits."""
+        """Handle a worker's request in its own task, because the response may depend on another manager and must not block the reader."""
         if len(self._request_tasks) >= MAX_PENDING_REQUESTS:
             raise InvalidArgument(f"more than {MAX_PENDING_REQUESTS} questions at once")
 
@@ -251,7 +257,7 @@ class WorkerSession:
         self._wake_writer()
 
     def _queue_network_check(self, request: wire.NetworkRequest) -> None:
-        """It goes out after what the worker has to know first."""
+        """Queue a network check, which is sent after any pending assignments."""
         self._network_check_queue.append(request)
         self._wake_writer()
 
@@ -279,11 +285,11 @@ class WorkerSession:
         await self._socket.close(code=WSCloseCode.GOING_AWAY, message=self._close_reason.encode()[:120])
 
     def _comparable_digest(self) -> str:
-        """The digest of what the node was told; none for one of an earlier release, which drops the fields that it does not know."""
+        """Return the digest of the sent assignments, or "" for a worker of an older release, which drops unknown fields."""
         return self._assignments.digest() if {*SUPPORTED_FEATURES} <= {*self._hello.description.task_fields} else ""
 
     async def _handle_heartbeat(self) -> None:
-        """The worker sent a beat: answer at once where the connection is free, as it nearly always is."""
+        """Respond to a heartbeat directly if the connection is idle, as it usually is, and otherwise through the writer."""
         if self._sending or self._heartbeat_timing != self._context.rhythm():
             self._heartbeat_due = True
             self._wake_writer()
@@ -292,15 +298,18 @@ class WorkerSession:
             await self._socket.send_bytes(wire.encode(wire.Beat(at=at)) if at else EMPTY_HEARTBEAT)
 
     async def _send_heartbeat_response(self) -> None:
-        """One answer is enough for all that came: it says that this manager lives, and in which rhythm the worker should."""
+        """Send one response for all heartbeats received so far, including the heartbeat timing if it has changed."""
         self._heartbeat_due = False
         before, self._heartbeat_timing = self._heartbeat_timing, self._context.rhythm()
         heartbeat, silence = self._heartbeat_timing if self._heartbeat_timing != before else (0.0, 0.0)
         await self._send(wire.Beat(heartbeat=heartbeat, silence=silence, at=self._acked_timestamp()))
 
     def _acked_timestamp(self) -> float:
-        """The newest time of the worker that the leader surely knows of. It counts for a worker that is ready, and has heard of all
-        volumes' homes that may have gone elsewhere before."""
+        """Return the latest heartbeat timestamp that the leader has acknowledged, or 0.
+
+        The acknowledgment is withheld unless the node is ready and has been sent the current volume placements, so that it learns
+        of any earlier failover first.
+        """
         view, sign = self._context.store.view(), self._heartbeat
         if not self._sequence or not sign.acked_at or view.revision < sign.revision:
             return 0.0
@@ -316,7 +325,7 @@ class WorkerSession:
             await self._send(told)
 
     def _initial_assignments(self, digest: str) -> wire.Message:
-        """Everything, or nothing new where the worker has everything already."""
+        """Return the full assignments, or an empty incremental update if the worker's digest already matches."""
         assignments = self._assignments.take_snapshot(self._context.store.view())
         self._sequence = 1
         self.endpoint_acks.record_sent(self._sequence)

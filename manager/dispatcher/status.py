@@ -1,4 +1,4 @@
-"""What workers report goes into the store: task statuses, forward only, in batches that wait for the commit before."""
+"""Writes the task statuses that workers report to the store, one batch at a time. A status only moves forward."""
 
 from __future__ import annotations
 
@@ -20,22 +20,22 @@ from manager.state.slots import FAILURE_STATES
 from manager.store.base import Put, Store, View
 
 log = structlog.get_logger()
-BATCH_SIZE = 500  # tasks in one commit
+BATCH_SIZE = 500  # tasks per commit
 COMMIT_FAILURE_REASON = "this manager cannot commit what its nodes report"
-COMMIT_RETRY_DELAY = 0.5  # seconds before the next try where no quorum answers, or the disk is full
+COMMIT_RETRY_DELAY = 0.5  # seconds, after a commit fails for lack of quorum or disk space
 
 
 class StatusWriter:
-    """Bounded by the number of tasks: a later status of a task replaces an earlier one that is not committed."""
+    """Batches status updates. The queue is bounded by the number of tasks, because a newer status replaces an uncommitted one."""
 
     def __init__(self, store: Store, readiness: ManagerReadiness) -> None:
         self._store = store
         self._readiness = readiness
-        self._pending: dict[str, tuple[str, TaskStatus]] = {}  # task → (node that says so, status)
+        self._pending: dict[str, tuple[str, TaskStatus]] = {}  # task ID → (reporting node, status)
         self._has_pending = asyncio.Event()
-        self._in_flight: Collection[str] = ()  # tasks
+        self._in_flight: Collection[str] = ()  # task IDs in the current commit
         self._progress = ChangeSignal()
-        self.failed_task_counts: Counter[str] = Counter()  # tasks by service, as far as this manager was told
+        self.failed_task_counts: Counter[str] = Counter()  # failures reported to this manager, by service ID
 
     def put(self, node_id: str, updates: Sequence[TaskUpdate]) -> None:
         for update in updates:
@@ -43,7 +43,7 @@ class StatusWriter:
         self._has_pending.set()
 
     async def flush(self) -> None:
-        """Return once all is committed that was put before this call."""
+        """Wait until every status queued before this call is committed."""
         asked = {*self._pending, *self._in_flight}
         await self._progress.wait_until(lambda: asked.isdisjoint(self._pending) and asked.isdisjoint(self._in_flight))
 
@@ -59,7 +59,7 @@ class StatusWriter:
             self._progress.notify()
 
     async def _commit(self, batch: Mapping[str, tuple[str, TaskStatus]]) -> None:
-        """Loops change the same tasks: a conflict means smaller batches on a fresh view, down to single tasks."""
+        """Commit a batch. Control loops modify the same tasks, so on a conflict the batch is halved and retried on a fresh view."""
         pieces = [dict(batch)]
         while pieces:
             piece = pieces.pop()
@@ -79,7 +79,7 @@ class StatusWriter:
                 self._record_failures(wanted)
 
     def _record_failures(self, written: Sequence[Put]) -> None:
-        """A task that failed is news for whoever reads the cluster's logs or numbers."""
+        """Log and count the tasks that failed."""
         failed = (task for task in (put.object for put in written) if isinstance(task, Task) and _has_failed(task))
         for task in failed:
             self.failed_task_counts[task.service_id] += 1
@@ -98,7 +98,7 @@ def _has_failed(task: Task) -> bool:
 
 
 def status_changes(view: View, batch: Mapping[str, tuple[str, TaskStatus]]) -> list[Put]:
-    """The tasks that these statuses change: those of the node that reports, never backwards, never after the end."""
+    """Return the task updates for these statuses, ignoring those that come from the wrong node or do not move the task forward."""
     found = []
     for id, (node_id, status) in batch.items():
         task = view.get(Task, id)
@@ -108,16 +108,16 @@ def status_changes(view: View, batch: Mapping[str, tuple[str, TaskStatus]]) -> l
 
 
 def _preserve_timestamps(old: TaskStatus, new: TaskStatus) -> TaskStatus:
-    """`new` with the times of `old` where the state is the same: a worker that starts anew has forgotten when that began."""
+    """Return `new` with the timestamps of `old` if the state is unchanged, because a restarted worker no longer knows them."""
     if new.state != old.state:
         return new
     return msgspec.structs.replace(new, timestamp=old.timestamp, up_since=old.up_since or new.up_since)
 
 
 def is_newer_status(old: TaskStatus, new: TaskStatus) -> bool:
-    """True where `new` is news from a worker: a later state, or more about the same one."""
+    """Return whether `new` is a later state reported by a worker, or adds information about the same state."""
     if new.state.order <= TaskState.ASSIGNED.order:
         return False
     if new.state == old.state:
-        return _preserve_timestamps(old, new) != old  # a worker that starts anew tells all again
+        return _preserve_timestamps(old, new) != old  # a restarted worker resends every status
     return new.state.order > old.state.order and not old.state.terminal

@@ -1,5 +1,8 @@
-"""Which nodes get a target of backups. With its accounts and key: those with a volume that is saved there by a plan, or with a copy of it,
-and the one that looks after a repository on nodes' disks. Without: further nodes that keep it."""
+"""Decides which nodes receive a backup target.
+
+The primary and the replicas of a volume with a backup plan receive its target with the credentials and the key, as does the node
+that maintains a node-hosted repository. The other nodes that store that repository receive it without them.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,10 @@ from manager.store.base import ObjectChange, View
 def target_for_node(
     view: View, name: str, homes: Iterable[VolumeHome], node_id: str, unseal: Callable[[str, bytes], bytes]
 ) -> Target | None:
-    """`homes`: those that the node was told of."""
+    """Return the target as it is sent to a node, or None if the node does not need it.
+
+    `homes` are the placements that the node was sent.
+    """
     if (target := find_backup_target(view, name)) is None:
         return None
     keepers = [place.node_id for place in repository_nodes(view, target.spec)]
@@ -34,7 +40,7 @@ def target_names(*homes: VolumeHome | None) -> Iterable[str]:
 
 
 def affected_targets(view: View, changed: ObjectChange) -> Iterator[str]:
-    """Names of targets of which nodes may have to be told anew, beside those with a volume's home."""
+    """Yield the names of the targets to mark dirty on all nodes. Sending a placement marks its own target separately."""
     both = changed.before, changed.after
     match changed.object:
         case BackupTarget(spec=spec):

@@ -1,4 +1,4 @@
-"""What nodes say that they have of volumes goes into the store: many in one commit, as every copy is news about once a minute."""
+"""Writes the volume states that nodes report to the store. They are batched, because every replica reports about once a minute."""
 
 from __future__ import annotations
 
@@ -16,29 +16,34 @@ from manager.dispatcher.status import COMMIT_RETRY_DELAY
 from manager.state.lookup import node_name
 from manager.store.base import Put, Store, View
 
-BATCH_DELAY = 0.5  # seconds that a state waits for company
-BATCH_SIZE = 500  # states in one commit
+BATCH_DELAY = 0.5  # seconds to collect a batch
+BATCH_SIZE = 500  # states per commit
+# per reported state
 MAX_SET_ASIDE_NAMES, MAX_ERROR_LENGTH = (
     50,
     500,
-)  # names of volumes, and letters of a reason, that one node may tell of a volume
+)
 
 _OBJECT_ID_PATTERN = re.compile(r"\b[a-z0-9]{25}\b")
 
-StateKey = tuple[str, str]  # node id and volume name
+StateKey = tuple[str, str]  # node ID and volume name
 
 
 class VolumeStateWriter:
-    """Bounded by the number of homes: a later state replaces an earlier one that is not committed, and what has no home is left out."""
+    """Batches volume state updates.
+
+    The queue is bounded by the number of placements: a newer state replaces an uncommitted one, and volumes without a placement
+    are ignored.
+    """
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self._pending: dict[StateKey, VolumeState] = {}
         self._has_pending = asyncio.Event()
-        self._urgent = asyncio.Event()  # services are down until a volume that moves is known to be handed over
+        self._urgent = asyncio.Event()  # skips the batch delay: services are down until a handover is recorded
 
     def put(self, node_id: str, states: Mapping[str, VolumeState], *, whole: bool) -> None:
-        """`whole`: the node has nothing of any other volume."""
+        """Queue a node's states. With `whole`, the report is complete, so the node has no data for any other volume."""
         view = self._store.view()
         gone = [home for home in view.find(VolumeHome, "node", node_id) if node_id in home.states] if whole else []
         told = {
@@ -62,7 +67,7 @@ class VolumeStateWriter:
             await self._commit(batch)
 
     async def _commit(self, batch: Mapping[StateKey, VolumeState]) -> None:
-        """Loops change the same homes: a conflict means smaller batches on a fresh view, down to single states."""
+        """Commit a batch. Control loops modify the same placements, so on a conflict the batch is halved and retried on a fresh view."""
         pieces = [dict(batch)]
         while pieces:
             piece = pieces.pop()
@@ -78,7 +83,7 @@ class VolumeStateWriter:
 
 
 def placement_changes(view: View, batch: Mapping[StateKey, VolumeState]) -> list[Put]:
-    """The homes that these states change. Who has nothing and is not the home is not mentioned there."""
+    """Return the placement updates for these states. An empty state is recorded only for the primary."""
     found: dict[str, dict[str, VolumeState]] = {}
     homes = {name: home for _, name in batch for home in view.find(VolumeHome, "name", name)}
     for (node_id, name), state in batch.items():
@@ -91,7 +96,7 @@ def placement_changes(view: View, batch: Mapping[StateKey, VolumeState]) -> list
 
 
 def _normalize_state(view: View, state: VolumeState) -> VolumeState:
-    """Within bounds, and with names of nodes: they themselves know only ids of others."""
+    """Truncate a reported state, and replace the node IDs in its error with names, which workers do not know."""
 
     def name(found: re.Match[str]) -> str:
         node = view.get(Node, found[0])

@@ -1,4 +1,4 @@
-"""What the proxies of web addresses need beside services' endpoints: certificates with their keys, accounts and pages."""
+"""Builds what the proxies need in addition to service endpoints: certificates and their keys, basic auth credentials and error pages."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from common.webaddresses import all_routes, route_file_ids
 from common.wire import WebSettings
 from manager.store.base import ObjectChange, View
 
-SETTINGS_ID = "cluster"  # the one id in Assignments.web
+SETTINGS_ID = "cluster"  # the only key in Assignments.web
 
 
 def build_proxy_settings(view: View, reveal: Callable[[Secret], Secret]) -> WebSettings | None:
-    """None where nobody has chosen an address."""
+    """Return the proxy settings, or None if no service has a route."""
     if not any(view.sizes(Service, "web")):
         return None
     config = next((cluster.web for cluster in view.all(Cluster)), WebConfig())
@@ -33,7 +33,7 @@ def build_proxy_settings(view: View, reveal: Callable[[Secret], Secret]) -> WebS
 
 
 def cluster_marker(view: View) -> str:
-    """By which people see that they have come to this cluster, and not which one it is."""
+    """Return a token that lets a client verify that it reached this cluster, without revealing the cluster ID."""
     id = next((cluster.id for cluster in view.all(Cluster)), "")
     return hashlib.sha256(f"web addresses of {id}".encode()).hexdigest()[:32]
 
@@ -41,7 +41,7 @@ def cluster_marker(view: View) -> str:
 def load_certificate(
     view: View, id: str, reveal: Callable[[Secret], Secret], unseal: Callable[[str, bytes], bytes]
 ) -> Certificate | None:
-    """The cluster's own by its id, or that of a secret which an address names."""
+    """Return a certificate with its key. `id` identifies a cluster-managed certificate or a secret that a route refers to."""
     known = view.get(WebCertificate, id)
     if known is not None:
         key = unseal(id, known.sealed_key).decode() if known.chain else ""
@@ -51,19 +51,18 @@ def load_certificate(
 
 
 def certificate_secret_ids(view: View) -> Iterator[str]:
-    """Ids of secrets with certificates of users' own."""
+    """Yield the IDs of the secrets that hold user-provided certificates."""
     for service in services_with_routes(view):
         yield from (address.certificate for address in service.spec.web if address.certificate)
 
 
 def services_with_routes(view: View) -> Iterable[Service]:
-    """Those with an address."""
     found = (service for address in view.sizes(Service, "web") for service in view.find(Service, "web", address))
     return {service.id: service for service in found}.values()
 
 
 def affected_ids(changed: ObjectChange) -> Iterable[str]:
-    """Ids of certificates that may be others now; `SETTINGS` where the settings may be."""
+    """Return the IDs of the certificates that a change may affect, and `SETTINGS_ID` if it may affect the settings."""
     before, after = changed.before, changed.after
     match changed.object:
         case WebCertificate(id=id):
@@ -81,8 +80,8 @@ def affected_ids(changed: ObjectChange) -> Iterable[str]:
 
 
 def _parse_user_certificate(data: bytes) -> Certificate | None:
-    """Of a PEM file with the chain and the key. None where it is something else: the list of addresses says so."""
-    from cryptography import x509  # a cluster at rest does without
+    """Parse a PEM file that holds a chain and its key. Return None if it is invalid, which the route listing reports."""
+    from cryptography import x509  # imported lazily to save memory
 
     from common.identity.building import certificate_to_pem, load_chain_and_key, private_key_to_pem
 

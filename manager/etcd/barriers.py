@@ -1,5 +1,7 @@
-"""Linearizable reads: the head key is written with every frame, so its mod_revision, read from etcd's quorum, is what this
-replica has to reach. All readers that wait share one read of it, which begins after they came.
+"""Implements linearizable reads on etcd.
+
+Every frame also writes the head key, so a quorum read of its mod_revision gives the revision that this replica must reach. All
+waiting readers share one such read, which starts after they arrived.
 """
 
 from __future__ import annotations
@@ -14,8 +16,8 @@ from manager.etcd.follower import LogApplier
 from manager.etcd.keys import KeyLayout
 
 log = structlog.get_logger()
-PROBE_INTERVAL = 5.0  # seconds between looks at whether the watch still lives
-MAX_WATCH_LAG = 2.0  # seconds that the watch may be behind before another member is asked
+PROBE_INTERVAL = 5.0  # seconds between liveness checks of the watch
+MAX_WATCH_LAG = 2.0  # seconds before the watch switches to another etcd member
 
 
 class ReadBarriers:
@@ -39,7 +41,7 @@ class ReadBarriers:
             raise Unavailable("etcd does not answer in time: the committed state is unknown") from None
 
     async def run(self) -> None:
-        """Read for those who wait, until cancelled. Raises ShoalError where etcd went back in time."""
+        """Serve waiting readers until cancelled. Raises ShoalError if etcd's revision went backward."""
         asked: list[asyncio.Future[int]] = []
         try:
             while True:
@@ -53,7 +55,7 @@ class ReadBarriers:
                 future.set_exception(closed)
 
     async def probe_watch(self) -> None:
-        """Now and then see that the watch still follows, for as long as this is not cancelled."""
+        """Check periodically that the watch keeps up, until cancelled."""
         while True:
             await asyncio.sleep(PROBE_INTERVAL)
             try:

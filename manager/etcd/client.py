@@ -1,7 +1,7 @@
-"""One etcd cluster over its JSON gateway: all its members are tried, one after another, until one answers.
+"""Calls an etcd cluster through its JSON gateway, trying each member in turn until one responds.
 
-Every request here may arrive twice: what must not happen twice is the caller's to guard by compares. Watches are a
-stream of their own, and end with their connection: who reads one knows from where to go on.
+Any request may be delivered twice, so callers must guard non-idempotent writes with compares. A watch ends when its connection
+closes, and the caller resumes it from the last revision that it saw.
 """
 
 from __future__ import annotations
@@ -32,29 +32,29 @@ from manager.etcd.wire import (
 T = TypeVar("T")
 ATTEMPT_TIMEOUT = ClientTimeout(total=3, sock_connect=1)  # seconds
 WATCH_TIMEOUT = ClientTimeout(total=None, sock_connect=1)
-RETRY_DELAY = 0.2  # seconds, once no member answered
-_MAX_INLINE_BODY = 1 << 19  # bytes that are handed to the socket in one step
-PAGE_SIZE = 16  # keys at a time, of up to 1 MiB each
-# A member that lost its quorum must say so, instead of keeping a watch on which nothing happens.
+RETRY_DELAY = 0.2  # seconds, after every member has failed
+_MAX_INLINE_BODY = 1 << 19  # bytes; larger request bodies are streamed
+PAGE_SIZE = 16  # keys per request, each up to 1 MiB
+# Make a member that has lost its quorum fail the request, instead of holding an idle watch open.
 _HEADERS = {"Grpc-Metadata-hasleader": "true", "Content-Type": "application/json"}
 _NOT_FOUND, _RESOURCE_EXHAUSTED, _OUT_OF_RANGE = 5, 8, 11
 _PERMANENT_ERRORS: dict[int, type[ShoalError]] = {3: InvalidArgument, _NOT_FOUND: NotFound, 7: Forbidden, 16: Forbidden}
 
 
 class RevisionCompacted(Exception):
-    """etcd does not know the wanted revision any more."""
+    """Raised when etcd has compacted the requested revision."""
 
 
 class _ResponseTooLarge(Exception):
-    """The answer is larger than this gateway carries: ask for less at a time."""
+    """Raised when a response exceeds the gateway's size limit. Retry with a smaller page."""
 
 
 class _RetryableError(Exception):
-    """This member cannot answer now; another one may."""
+    """Raised when this etcd member cannot respond but another one might."""
 
 
 class EtcdClient:
-    """`urls` of the members; `patience` in seconds, how long a request is tried."""
+    """Sends requests to the etcd members at `urls`, retrying each for up to `patience` seconds."""
 
     def __init__(self, urls: Sequence[str], context: ssl.SSLContext | None = None, patience: float = 10.0) -> None:
         self._urls = list(urls)
@@ -72,12 +72,12 @@ class EtcdClient:
         await self._session.close()
 
     async def range(self, key: bytes, end: bytes = b"", *, revision: int = 0, limit: int = 0) -> RangeResponse:
-        """Linearizable, or as it was at `revision`. Raises Compacted."""
+        """Read a key range linearizably, or as of `revision`. Raises RevisionCompacted."""
         body = {"key": key, "range_end": end, "revision": str(revision), "limit": str(limit)}
         return await self._call("/v3/kv/range", body, RangeResponse)
 
     async def read_prefix(self, prefix: bytes, revision: int) -> list[KeyValue]:
-        """All keys below `prefix` as they were at `revision`, in their order."""
+        """Return all keys under `prefix` as of `revision`, in key order."""
         found: list[KeyValue] = []
         key, more, limit = prefix, True, PAGE_SIZE
         while more:
@@ -110,8 +110,12 @@ class EtcdClient:
     async def watch(
         self, prefix: bytes, start: int = 0, *, puts_only: bool = False
     ) -> AsyncGenerator[WatchResponse, None]:
-        """What happens below `prefix` from revision `start` on (0: from now), as long as the connection lasts; the first
-        comes at once, without events. Raises Compacted, and Unavailable where it ended."""
+        """Stream the changes under `prefix` from revision `start` (0 for now).
+
+        The first response arrives immediately and has no events.
+
+        Raises RevisionCompacted, or Unavailable when the connection ends.
+        """
         request = {"key": prefix, "range_end": prefix_end(prefix), "start_revision": str(start), "fragment": True}
         request["filters"] = ["NODELETE"] if puts_only else []
         url = self._urls[self._url_index]
@@ -138,7 +142,7 @@ class EtcdClient:
         return told.result
 
     async def _call(self, path: str, body: Any, kind: type[T]) -> T:
-        """Raises Unavailable where no member answered in time: the request may still take effect."""
+        """Send a request with retries. Raises Unavailable if no member responds in time; the request may still take effect."""
         data = msgspec.json.encode(body)
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._timeout
@@ -205,7 +209,7 @@ def _parse_error(answer: bytes) -> Exception:
 
 
 async def _read_lines(response: ClientResponse) -> AsyncIterator[bytes]:
-    """Lines of any length."""
+    """Yield the response's lines, with no length limit."""
     if response.status != 200:
         raise _parse_error(await response.read())
     pending: list[bytes] = []

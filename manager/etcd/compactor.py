@@ -1,8 +1,8 @@
-"""Snapshots: the leader writes the state in parts, then one fenced txn names it and deletes all that it stands for.
+"""Takes snapshots in etcd. The leader writes the state in parts, then one fenced txn activates it and deletes what it supersedes.
 
-Nobody can come in between: a manager that was replaced meanwhile fails the compare and leaves only parts, which the next
-snapshot deletes. Readers that began before are served from etcd's history. Frames of the epoch that ends stay until the
-next snapshot, so that a txn that was sent twice finds its first self.
+A deposed leader fails the txn's compare and leaves only orphaned parts, which the next snapshot deletes. Reads already in
+progress are served from etcd's history. The frames of the ending epoch remain until the next snapshot, so that a retried txn can
+detect its first attempt.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from manager.store.log import Machine
 
 log = structlog.get_logger()
 PART_SIZE = 1 << 20  # bytes
-RETRY_DELAY = 10.0  # seconds before another try after a failure
+RETRY_DELAY = 10.0  # seconds
 
 
 class Compactor:
-    """`every` in entries, `size` in bytes of entries: what makes a snapshot worth while."""
+    """Takes a snapshot after `every` entries or `size` bytes of entries."""
 
     def __init__(
         self, client: EtcdClient, keys: KeyLayout, election: Election, machine: Machine, every: int, size: int
@@ -40,11 +40,11 @@ class Compactor:
         self._machine = machine
         self.every = every
         self._size = size
-        self.force_snapshot = False  # whatever `every` says
-        self.snapshots_taken = 0  # snapshots that count
+        self.force_snapshot = False  # ignore `every`
+        self.snapshots_taken = 0
 
     async def run(self, follower: LogApplier) -> None:
-        """Take snapshots while this manager leads, until cancelled."""
+        """Take snapshots while this manager is the leader, until cancelled."""
         while True:
             await self._election.wait_for_leadership(True)
             follower.frame_applied.clear()
@@ -87,7 +87,7 @@ class Compactor:
 
 
 async def write_snapshot(client: EtcdClient, keys: KeyLayout, state: bytes) -> SnapshotPointer:
-    """Write the parts of a snapshot and return what a pointer to it says of them: nothing else speaks of them yet."""
+    """Write a snapshot's parts and return a pointer that describes them. The pointer is not stored yet."""
     id = secrets.token_hex(8)
     parts = split_into_parts(state, PART_SIZE)
     for number, data in enumerate(parts):

@@ -1,8 +1,10 @@
-"""Who leads: each manager holds a key under a lease, and the oldest key leads. The key's create_revision is the fence:
-a write that compares it is taken only as long as the lease lives, however long its manager slept.
+"""Elects the leader through etcd. Each manager holds a key under a lease, and the oldest key wins.
 
-Who belongs to the managers at all stands in keys without a lease: a manager enters itself when it starts, and one that was
-taken out there stands for election no more.
+The key's create_revision is the fencing token. A write that compares it succeeds only while the lease is alive, however long the
+manager was paused.
+
+Membership is recorded in separate keys without a lease. A manager registers itself at startup, and stops campaigning if it is
+removed.
 """
 
 from __future__ import annotations
@@ -23,11 +25,11 @@ from manager.raft.membership import Member
 from manager.store.log import not_leader_error, wait_for_condition
 
 log = structlog.get_logger()
-RETRY_DELAY = 0.2  # seconds between attempts to watch again
+RETRY_DELAY = 0.2  # seconds before the watch is restarted
 
 
 class Election:
-    """`member` is this manager's node id, `ttl` in seconds."""
+    """Runs the election for the manager with node ID `member`. `ttl` is the lease duration in seconds."""
 
     def __init__(self, client: EtcdClient, keys: KeyLayout, member: str, address: str, ttl: int) -> None:
         self._client = client
@@ -37,9 +39,9 @@ class Election:
         self._ttl = ttl
         self._registered = False
         self._known_members: list[Member] = []
-        self._known_candidates: list[KeyValue] = []  # candidates, oldest first
+        self._known_candidates: list[KeyValue] = []  # oldest first
         self._lease = 0
-        self._lease_deadline = 0.0  # the loop's time at which the lease may be over
+        self._lease_deadline = 0.0  # earliest possible expiry, in event loop time
         self._timer: asyncio.TimerHandle | None = None
         self._fencing_token = 0
         self._leader = b""
@@ -49,11 +51,11 @@ class Election:
 
     @property
     def leader(self) -> str:
-        """The node id of the leader that was last seen, "" where there is none."""
+        """Return the node ID of the last known leader, or "" if there is none."""
         return self._leader.decode()
 
     def fencing_token(self) -> int:
-        """What a leader's writes compare; 0 where this manager does not lead."""
+        """Return the fencing token for leader-only writes, or 0 if this manager is not the leader."""
         return (
             self._fencing_token
             if self._fencing_token and asyncio.get_running_loop().time() < self._lease_deadline
@@ -61,26 +63,29 @@ class Election:
         )
 
     def fence_compares(self, fence: int) -> list[Op]:
-        """The compares by which a write counts only in the leadership of `fence`."""
+        """Return the compares that restrict a write to the leadership term identified by `fence`."""
         return [compare_created(self._key, fence)] if fence else []
 
     async def confirm_leadership(self) -> int:
-        """See Log.confirm. The own clock does not say it: the next in line may have deposed this leader."""
+        """See `Log.confirm_leadership`. The local clock is not enough, because the standby may have deposed this leader."""
         fence = self.fencing_token()
         if not fence or not (await self._client.txn(self.fence_compares(fence), [])).succeeded:
             raise not_leader_error()
         return fence
 
     def members(self) -> list[Member]:
-        """All managers that belong to the cluster, as last seen; reachable are those whose lease lives."""
+        """Return the last known managers. A manager is reachable while its lease is alive."""
         return list(self._known_members)
 
     async def add(self, id: str, address: str) -> None:
-        """Let the manager belong to the cluster. Raises Unavailable."""
+        """Register a manager as a member. Raises Unavailable."""
         await self._client.txn([], [put_op(self._keys.members + id.encode(), address.encode())])
 
     async def remove(self, id: str) -> None:
-        """As leader: take the manager out; the leader itself steps back instead. Raises Unavailable, also then."""
+        """Remove a manager.
+
+        Raises Unavailable if this manager is not the leader. A leader that removes itself steps down and raises it too.
+        """
         fence = self.fencing_token()
         if not fence:
             raise Unavailable("this manager does not lead: only the leader can add and remove managers")
@@ -99,7 +104,7 @@ class Election:
         )
 
     async def run(self, catch_up: Callable[[], Awaitable[None]]) -> None:
-        """Take part for ever. `catch_up` is waited for before this manager leads."""
+        """Take part in the election until cancelled. `catch_up` is awaited before assuming leadership."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_candidates())
             group.create_task(self._run_standby())
@@ -111,23 +116,23 @@ class Election:
                 await wait_event(self._ttl / 4, self._changed)
 
     async def refresh(self, catch_up: Callable[[], Awaitable[None]]) -> None:
-        """Keep the lease, or get one; lead where the own key is the oldest. Raises Unavailable."""
+        """Renew or acquire the lease, and assume leadership if this manager's key is the oldest. Raises Unavailable."""
         self._changed.clear()
         await self._renew_lease()
         candidates = self._known_candidates = await self._read_candidates()
         self._leader = candidates[0].value if candidates else b""
         self._known_members = await self._read_members(candidates)
-        if self._key not in (kv.key for kv in candidates):  # somebody deleted it
+        if self._key not in (kv.key for kv in candidates):  # the key was deleted
             self._step_down()
             await self._campaign()
         elif candidates[0].key == self._key and not self._fencing_token:
-            await catch_up()  # who leads has seen all that was committed before
+            await catch_up()  # a leader must have applied all earlier commits
             self._fencing_token = candidates[0].create_revision
             self._is_following.clear()
             self._is_leading.set()
 
     async def resign(self) -> None:
-        """Spare the others the wait for the lease to end."""
+        """Revoke the lease, so that the others need not wait for it to expire."""
         self._step_down()
         if self._timer is not None:
             self._timer.cancel()
@@ -137,7 +142,7 @@ class Election:
                     await self._client.revoke(self._lease)
 
     def incumbent(self) -> Incumbent | None:
-        """The leader, where this manager is the next in line."""
+        """Return the current leader if this manager is next in line, and None otherwise."""
         if len(self._known_candidates) < 2 or self._known_candidates[1].key != self._key:
             return None
         leader, addresses = (
@@ -148,7 +153,7 @@ class Election:
         return Incumbent(addresses.get(leader.value, ""), leader.key, leader.create_revision, others)
 
     async def depose(self, leader: Incumbent) -> None:
-        """End this leadership, no other one. Raises Unavailable."""
+        """End the given leadership term, but never a later one. Raises Unavailable."""
         await self._client.txn([compare_created(leader.key, leader.since)], [delete_op(leader.key)])
 
     async def _run_standby(self) -> None:
@@ -176,7 +181,7 @@ class Election:
         self._timer = asyncio.get_running_loop().call_at(self._lease_deadline, self._step_down)
 
     async def _campaign(self) -> None:
-        """Become a candidate, unless this manager was taken out. A key of the same member is one of its earlier life."""
+        """Become a candidate, unless this manager was removed. Also delete its candidate keys from earlier leases."""
         entry = self._keys.members + self._member
         former = [kv.key for kv in await self._read_candidates() if kv.value == self._member and kv.key != self._key]
         mine = [*map(delete_op, former), put_op(self._key, self._member, self._lease)]
@@ -196,7 +201,7 @@ class Election:
         ]
 
     async def _read_candidates(self) -> list[KeyValue]:
-        """Oldest first."""
+        """Return the candidate keys, oldest first."""
         found = await self._client.range(self._keys.election, prefix_end(self._keys.election))
         return sorted(found.kvs, key=lambda kv: kv.create_revision)
 

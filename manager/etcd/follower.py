@@ -1,7 +1,7 @@
-"""This replica's reader: it loads what is durable, then follows etcd's watch, and drives the machine in etcd's order.
+"""Loads the log from etcd, then watches for new frames and applies them to the state machine in revision order.
 
-An entry's index is its place in the log: the snapshot's index and one more for each entry after it, in the order of
-etcd's revisions. All replicas count the same frames in the same order, so they agree on it; a reload checks that.
+Entries are numbered consecutively from the snapshot's index. All replicas count the same frames in the same order, so they agree
+on the indices. A reload verifies this.
 """
 
 from __future__ import annotations
@@ -20,25 +20,25 @@ from manager.etcd.wire import KeyValue
 from manager.store.log import Machine
 
 log = structlog.get_logger()
-RETRY_DELAY = 0.2  # seconds between attempts to watch again
+RETRY_DELAY = 0.2  # seconds before the watch is restarted
 
 ApplyResults = Sequence[tuple[int, ShoalError | None]]
 
 
 class LogApplier:
-    """`index` and `revision` of what the machine holds; `epoch` and `pointer` as last seen."""
+    """Applies the log on this replica. `index` and `revision` are the last applied; `epoch` and `pointer` are the last seen."""
 
     def __init__(
         self, client: EtcdClient, keys: KeyLayout, machine: Machine, applied: Callable[[bytes, ApplyResults], None]
     ) -> None:
-        """`applied` is told the name of each frame and what became of its entries."""
+        """Call `applied` with each frame's name and the results of its entries."""
         self._client = client
         self._keys = keys
         self._machine = machine
         self._on_applied = applied
         self._loader = LogLoader(client, keys)
         self._waiters: list[tuple[int, asyncio.Future[None]]] = []
-        self._watch_timeout: asyncio.Timeout | None = None  # with the watch
+        self._watch_timeout: asyncio.Timeout | None = None
         self.index = 0
         self.revision = -1
         self.epoch = 0
@@ -47,7 +47,7 @@ class LogApplier:
         self.frame_applied = asyncio.Event()  # set after each frame
 
     async def load(self) -> None:
-        """Become what is durable now. Raises Unavailable, and ShoalError where the log is damaged."""
+        """Catch up with the current contents of etcd. Raises Unavailable, or ShoalError if the log is corrupt."""
         loaded = await self._loader.load(self.revision)
         self._check_consistency(loaded)
         if loaded.pointer.revision > self.revision:
@@ -61,7 +61,7 @@ class LogApplier:
         self._advance_revision(loaded.revision)
 
     async def run(self) -> None:
-        """Follow for ever: watch from where this replica is, anew whenever the watch ends."""
+        """Watch and apply new frames until cancelled, resuming whenever the watch ends."""
         while True:
             try:
                 async with asyncio.timeout(None) as self._watch_timeout:
@@ -77,14 +77,14 @@ class LogApplier:
             await asyncio.sleep(RETRY_DELAY)
 
     async def wait_for_revision(self, revision: int) -> None:
-        """Return once everything up to `revision` is applied."""
+        """Wait until everything up to `revision` is applied."""
         if revision > self.revision:
             future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._waiters.append((revision, future))
             await future
 
     def restart_watch(self) -> None:
-        """The watch is behind what others see: leave its member."""
+        """Restart a lagging watch on another etcd member."""
         if self._watch_timeout is not None:
             self._watch_timeout.reschedule(asyncio.get_running_loop().time())
             self._watch_timeout = None
@@ -107,7 +107,7 @@ class LogApplier:
                 self._set_pointer(kv.mod_revision, decode_pointer(kv.value), 0)
         elif kv.mod_revision > self.revision:
             frame = await self._loader.read_frame(kv)
-            if frame is None:  # a snapshot stands for it already
+            if frame is None:  # already replaced by a snapshot
                 raise RevisionCompacted
             self.size += frame.size
             self._apply(frame)
@@ -134,7 +134,7 @@ class LogApplier:
                 future.set_result(None)
 
     def _check_consistency(self, loaded: LoadedLog) -> None:
-        """What this replica applied must be what etcd says: as many entries up to its revision."""
+        """Verify that this replica has applied exactly as many entries as etcd holds up to its revision."""
         if loaded.revision < self.revision:
             raise ShoalError(
                 f"etcd is at revision {loaded.revision}, this manager saw {self.revision} already: "

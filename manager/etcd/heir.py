@@ -1,7 +1,8 @@
-"""The next in line looks after the leader: where that one's manager or machine is gone, nobody waits for its lease to end.
+"""Speeds up leader failover: the next candidate probes the leader, and deposes a dead one without waiting for its lease to expire.
 
-One who cannot be reached may live all the same, and its writes count nothing once it was deposed (election.py). So the heir
-spares whom it never reached, and does not judge by silence where it reaches nobody else either: then it is alone itself.
+An unreachable leader may still be alive, in which case fencing rejects its writes (manager/etcd/election.py). To avoid needless
+failovers, the standby never deposes a leader that it has not reached before. It also ignores timeouts if no other manager is
+reachable, because it is then probably isolated itself.
 """
 
 from __future__ import annotations
@@ -14,13 +15,16 @@ import msgspec
 import structlog
 
 log = structlog.get_logger()
-LEADER_PROBE_INTERVAL = 0.3  # seconds between two looks
-CONNECT_TIMEOUT = 0.5  # seconds that a machine may take to take a connection; a busy or frozen manager's takes it too
+LEADER_PROBE_INTERVAL = 0.3  # seconds
+CONNECT_TIMEOUT = 0.5  # seconds; the kernel accepts connections even if the manager is busy or frozen
 UNREACHABLE_TIMEOUT = 1.0  # seconds
 
 
 class Incumbent(msgspec.Struct, frozen=True):
-    """A leader, of whom this manager is the heir. `since`: its fence; `others`: where further managers listen, as `address`."""
+    """Describes the leader that the standby monitors.
+
+    `since` is its fencing token, and `others` are the remaining candidates' addresses.
+    """
 
     address: str
     key: bytes
@@ -30,14 +34,14 @@ class Incumbent(msgspec.Struct, frozen=True):
 
 class StandbyElection(Protocol):
     def incumbent(self) -> Incumbent | None:
-        """None where this manager is not the next in line."""
+        """Return the current leader if this manager is next in line, and None otherwise."""
 
     async def depose(self, leader: Incumbent) -> None:
-        """End this leadership. Raises Unavailable."""
+        """End the given leadership term. Raises Unavailable."""
 
 
 class Standby:
-    """`reach` tells whether host:port takes a connection: None where nothing answers, False where it is refused."""
+    """Monitors the leader. `reach` probes a host:port, and returns True if it connects, False if it is refused and None otherwise."""
 
     def __init__(
         self, line: StandbyElection, clock: Callable[[], float], reach: Callable[[str], Awaitable[bool | None]]
@@ -45,11 +49,11 @@ class Standby:
         self._election = line
         self._clock = clock
         self._probe = reach
-        self._reached_token = 0  # since when the leader leads that was reached
+        self._reached_token = 0  # fencing token of the last leader that was reached
         self._last_contact = 0.0
 
     async def check_leader(self) -> None:
-        """Once. Raises Unavailable."""
+        """Probe the leader once, and depose it if it is down. Raises Unavailable."""
         leader = self._election.incumbent()
         if leader is None or not leader.address:
             return

@@ -1,15 +1,15 @@
-"""Where in etcd one cluster's keys lie, and what stands in them.
+"""Defines the layout and the values of one cluster's keys in etcd.
 
     PREFIX:log/entry/EPOCH/NAME    one frame of entries, written once by one txn
-    PREFIX:log/snapshot            the pointer: which snapshot holds, and up to where
-    PREFIX:head                    written with every frame: its mod_revision is the newest frame's
+    PREFIX:log/snapshot            the pointer to the current snapshot
+    PREFIX:head                    written with every frame, so it has the newest frame's mod_revision
     PREFIX:parts/EPOCH/NAME/N      parts of an entry that is too large for one txn
     PREFIX:snapshots/ID/N          parts of a snapshot
-    PREFIX:election/LEASE          one candidate each; the oldest leads
-    PREFIX:members/NODE            the managers that belong to the cluster: where each listens
+    PREFIX:election/LEASE          one key per candidate; the oldest is the leader
+    PREFIX:members/NODE            the address of each manager
 
-A prefix holds no colon, so no cluster's keys lie among another's, whatever they are named. The epoch is the pointer's
-mod_revision, 16 hex digits: keys of one epoch are one range.
+A prefix cannot contain a colon, so the key ranges of different clusters never overlap. The epoch is the pointer's mod_revision as
+16 hex digits, so the keys of one epoch form a contiguous range.
 """
 
 from __future__ import annotations
@@ -20,11 +20,10 @@ from manager.etcd.wire import prefix_end
 
 
 class SnapshotPointer(msgspec.Struct, frozen=True, kw_only=True):
-    """The snapshot that stands for all entries up to `index`, the last of which was put at `revision`.
+    """Points to the snapshot that covers all entries up to `index`, the last of which was written at `revision`.
 
-    `previous` is the epoch before: its frames are still there. A pointer without an `id` has no snapshot: the log
-    begins with nothing. `origin`: the token of the move by which the state came from another log; while it is still on
-    its way, it is `arriving`.
+    `previous` is the preceding epoch, whose frames still exist. An empty `id` means that there is no snapshot. `origin` is the
+    token of the migration that seeded this log, and `arriving` is true until seeding completes.
     """
 
     index: int = 0
@@ -39,7 +38,7 @@ class SnapshotPointer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Frame(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The value of an entry key: several entries, or with `parts` one that lies in so many parts."""
+    """Holds the value of an entry key: a batch of entries, or the number of `parts` into which one large entry was split."""
 
     entries: list[bytes]
     parts: int = 0
@@ -59,7 +58,7 @@ class KeyLayout:
         self.members = base + b":members/"
 
     def epoch(self, under: bytes, epoch: int) -> bytes:
-        """What the keys of `epoch` begin with, below `entries` or `parts`."""
+        """Return the key prefix of `epoch` under `entries` or `parts`."""
         return under + b"%016x/" % epoch
 
     def entry(self, epoch: int, name: bytes) -> bytes:
@@ -81,5 +80,5 @@ def part_key(under: bytes, number: int) -> bytes:
 
 
 def prefix_range(prefix: bytes) -> tuple[bytes, bytes]:
-    """The range of all keys below `prefix`."""
+    """Return the range of all keys under `prefix`."""
     return prefix, prefix_end(prefix)

@@ -1,7 +1,7 @@
-"""Reading the log as it was at one revision of etcd: the snapshot that the pointer names, and the frames after it.
+"""Reads the log at one etcd revision: the current snapshot and the frames after it.
 
-etcd keeps old revisions until it is compacted, so what is deleted meanwhile is still there; where a compaction comes in
-between, everything is read again at a newer revision.
+etcd retains old revisions until it is compacted, so concurrent deletes do not affect the read. If a compaction intervenes, the
+read restarts at a newer revision.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _decode_pointer_json = msgspec.json.Decoder(SnapshotPointer).decode
 
 
 class CommittedFrame(msgspec.Struct, frozen=True):
-    """One frame as it was committed: by whom, at which revision of etcd, and the entries themselves."""
+    """Holds one committed frame: its name, which identifies the proposer, its etcd revision and its entries."""
 
     name: bytes
     revision: int
@@ -33,7 +33,7 @@ class CommittedFrame(msgspec.Struct, frozen=True):
 
 
 class LoadedLog(msgspec.Struct, frozen=True):
-    """All that is durable at `revision`. `state` is None where the reader has it already, or where there is none."""
+    """Holds the log as of `revision`. `state` is None if there is no snapshot or the reader already has it."""
 
     revision: int
     epoch: int
@@ -48,7 +48,7 @@ class LogLoader:
         self._keys = keys
 
     async def load(self, known: int = -1) -> LoadedLog:
-        """Read all, without the snapshot where it ends at revision `known` or before."""
+        """Read the whole log. Skip the snapshot if it ends at or before revision `known`."""
         while True:
             try:
                 return await self._load(known)
@@ -74,7 +74,7 @@ class LogLoader:
         return LoadedLog(at, found.first.mod_revision, pointer, state, sorted(whole, key=lambda f: f.revision))
 
     async def read_frame(self, kv: KeyValue, at: int = 0) -> CommittedFrame | None:
-        """The entries of an entry key, its parts read at revision `at`; None where these are gone."""
+        """Decode an entry key, reading its parts at revision `at`. Return None if the parts were deleted."""
         frame = _decode_frame(kv.value)
         epoch, name = kv.key[len(self._keys.entries) :].split(b"/", 1)
         if not frame.parts:
@@ -85,7 +85,7 @@ class LogLoader:
         return CommittedFrame(name, kv.mod_revision, [b"".join(part.value for part in parts)])
 
     async def _initialize_log(self) -> None:
-        """Nobody used this prefix before: the log begins with nothing."""
+        """Create an empty log under an unused prefix."""
         empty = put_op(self._keys.pointer, msgspec.json.encode(SnapshotPointer()))
         await self._client.txn([compare_created(self._keys.pointer, 0)], [empty])
 

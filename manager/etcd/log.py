@@ -1,12 +1,12 @@
-"""The log in an etcd cluster that the user runs: managers hold nothing durable, etcd orders and keeps.
+"""Implements the store's `Log` protocol on a user-operated etcd cluster, which provides ordering and durability.
 
-An entry lies in a frame, a key that one txn puts once; etcd's revisions are the order of frames, and every replica reads
-the same frames in that order, by the watch. Conflicts between transactions are decided by the machine's versions as over
-Raft. That is what compares on mod_revision would give: an object's version is the entry that wrote it last, there is one
-key for each entry, and a replica applies an entry only behind all that etcd put before it. Compares do what versions
-cannot: they bind a leader's writes to its election key, and make a txn that is sent twice count once (proposer.py).
+Entries are batched into frames, and each frame is a key that one txn writes once. Every replica watches the frames and applies
+them in etcd's revision order. As with Raft, the state machine detects conflicts through object versions. This is equivalent to
+comparing mod_revision, because an object's version is the entry that last wrote it and an entry is applied only after all earlier
+ones. Compares cover what versions cannot: they fence a leader's writes with its election key, and deduplicate retried txns
+(manager/etcd/proposer.py).
 
-Managers meet in the keys below their prefix (keys.py) and nowhere else: several clusters may use one etcd.
+A cluster uses only the keys under its prefix (manager/etcd/keys.py), so several clusters can share one etcd.
 """
 
 from __future__ import annotations
@@ -31,8 +31,10 @@ from manager.store.log import Machine, not_leader_error
 
 
 class EtcdLogOptions(msgspec.Struct, frozen=True):
-    """`ttl` and `patience` in seconds: how long a silent leader leads on, how long a request is tried. Snapshots are
-    taken every so many entries, or bytes of entries."""
+    """Configures the etcd log. `ttl` is the leader's lease and `patience` is the request timeout, both in seconds.
+
+    A snapshot is taken after `snapshot_every` entries or `snapshot_size` bytes of entries.
+    """
 
     ttl: int = 4
     patience: float = 10.0
@@ -48,9 +50,9 @@ class _Components(msgspec.Struct, frozen=True):
 
 
 class EtcdLog:
-    """`urls` of etcd's members; `member` is this manager's node id, `address` where other nodes reach it."""
+    """Stores the log in the etcd cluster at `urls`. `member` is this manager's node ID, and `address` is its advertised address."""
 
-    votes = False  # etcd's members decide
+    votes = False  # the quorum is etcd's, not the managers'
 
     def __init__(
         self,
@@ -73,7 +75,7 @@ class EtcdLog:
     @asynccontextmanager
     async def run(self, machine: Machine) -> AsyncIterator[None]:
         keys, options = self._keys, self._options
-        # Requests give up a little before those who wait for them: they know better what is wrong.
+        # Requests time out before their callers do, because their errors are more specific.
         async with EtcdClient(self._urls, self._context, options.patience * 0.8) as client:
             election = Election(client, keys, self._member, self._address, options.ttl)
             proposer = Proposer(client, keys, election, options.patience)
@@ -86,7 +88,7 @@ class EtcdLog:
                     work = [follower.run(), proposer.run(follower), barriers.run(), barriers.probe_watch()]
                     tasks = [group.create_task(each) for each in work]
                     try:
-                        await election.refresh(barriers.barrier)  # alone, it leads at once
+                        await election.refresh(barriers.barrier)  # a sole manager is elected immediately
                         tasks += [
                             group.create_task(each)
                             for each in (election.run(barriers.barrier), compactor.run(follower))
@@ -99,7 +101,7 @@ class EtcdLog:
                             task.cancel()
                         await election.resign()
             except BaseExceptionGroup as failures:
-                # As it was raised: a failure of the body must reach the caller as itself.
+                # Unwrap the group, so that the caller sees the body's original exception.
                 raise next(leaf_exceptions(failures)) from None
 
     async def propose(self, data: bytes, *, leading: bool = False) -> int:
@@ -113,11 +115,11 @@ class EtcdLog:
         await self._require_components().barriers.barrier()
 
     def set_snapshot_policy(self, every: int, older: int) -> None:
-        """Take a snapshot every so many entries from now on. In etcd none but the newest is kept."""
+        """Take a snapshot every `every` entries. `older` is ignored, because etcd retains only the newest snapshot."""
         self._require_components().compactor.every = every
 
     def force_compaction(self) -> None:
-        """See RaftLog.forget. Here it is with the next entry."""
+        """See `RaftLog.force_compaction`. Here it takes effect with the next entry."""
         self._require_components().compactor.force_snapshot = True
 
     def is_leader(self) -> bool:
@@ -134,29 +136,31 @@ class EtcdLog:
 
     @property
     def leader(self) -> str:
-        """The leading manager's node id, "" where none is known."""
+        """Return the leader's node ID, or "" if it is unknown."""
         return self._require_components().election.leader
 
-    # -- the managers that belong to the cluster, as over Raft (manager/raft/log.py)
+    # -- membership, with the same interface as manager/raft/log.py
 
     @property
     def incarnation(self) -> str:
-        """A manager's disk holds nothing here: it may come and go."""
+        """Return "", because a manager that uses etcd has no local log to lose."""
         return ""
 
     async def wait_until_joined(self) -> None:
-        """A manager belongs to the others as soon as the log runs."""
+        """Return immediately, because a manager is a member as soon as its log is running."""
 
     def members(self) -> list[Member]:
         return self._require_components().election.members()
 
     async def add(self, id: str, address: str, incarnation: str = "") -> None:
-        """Let the manager `id`, which listens at `address`, belong to the cluster. Raises Unavailable."""
+        """Register the manager `id` at `address`. Raises Unavailable."""
         await self._require_components().election.add(id, address)
 
     async def remove(self, id: str) -> None:
-        """As leader: take the manager out of the cluster. Raises Unavailable where this manager does not lead, also after
-        it stepped back because `id` is itself."""
+        """Remove a manager.
+
+        Raises Unavailable if this manager is not the leader. A leader that removes itself steps down and raises it too.
+        """
         await self._require_components().election.remove(id)
 
     def _require_components(self) -> _Components:

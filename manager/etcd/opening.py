@@ -1,4 +1,4 @@
-"""From the daemon's settings to the log in etcd."""
+"""Creates the etcd log and client from the daemon's settings."""
 
 from __future__ import annotations
 
@@ -13,15 +13,17 @@ from manager.etcd.log import EtcdLog
 
 
 def create_etcd_log(settings: Settings, node_id: str, address: str = "") -> EtcdLog:
-    """The log of this node, which listens at `address` for others. Raises InvalidArgument where the store's address, its
-    prefix or the certificates are unusable."""
+    """Create the log for this node, advertised at `address`.
+
+    Raises InvalidArgument for an invalid store address, prefix or certificate.
+    """
     check_store(settings.store, settings.store_prefix)
     urls = etcd_urls(settings.store, tls=bool(settings.store_ca))
     return EtcdLog(urls, settings.store_prefix, node_id, address=address, context=_tls_context(settings))
 
 
 def create_etcd_client(settings: Settings, store: str) -> EtcdClient:
-    """For `store`, an etcd:// address, with the settings' certificates. Raises InvalidArgument."""
+    """Create a client for the etcd:// address `store`, using the configured certificates. Raises InvalidArgument."""
     return EtcdClient(etcd_urls(store, tls=bool(settings.store_ca)), _tls_context(settings))
 
 

@@ -1,8 +1,7 @@
-"""Proposals on their way into etcd: all that wait go into few txns, and each learns its index once it was applied here.
+"""Batches proposals into etcd txns, and resolves each one with its index once it is applied locally.
 
-A frame is put once and never twice, however often its txn is sent: the txn compares that its key does not exist, and
-that the epoch is the one in the key's name. Frames are only ever deleted in epochs that are over, so a request that
-arrives late cannot bring one back.
+A frame is written at most once, even if its txn is retried: the txn requires that the key does not exist and that the epoch in
+the key's name is current. Frames are deleted only in past epochs, so a delayed request cannot recreate one.
 """
 
 from __future__ import annotations
@@ -23,8 +22,8 @@ from manager.etcd.loader import decode_pointer
 from manager.etcd.wire import KeyValue, Op, TxnResponse, compare_created, compare_modified, get_op, put_op
 from manager.store.log import not_leader_error
 
-MAX_PENDING_PROPOSALS = 10_000  # proposals that may wait at once
-MAX_FRAME_BYTES = 1 << 20  # bytes: what fits into a request of etcd's 1.5 MiB, with room for keys and compares
+MAX_PENDING_PROPOSALS = 10_000
+MAX_FRAME_BYTES = 1 << 20  # leaves space for keys and compares within etcd's 1.5 MiB request limit
 MAX_FRAME_ENTRIES = 2_000
 MAX_TXNS_IN_FLIGHT = 2
 _encode = msgspec.msgpack.Encoder().encode
@@ -32,12 +31,12 @@ _encode = msgspec.msgpack.Encoder().encode
 
 class Proposal(msgspec.Struct, gc=False):
     data: bytes
-    fence: int  # the leadership in which it may commit; 0: in any
+    fence: int  # required fencing token, or 0 for none
     future: asyncio.Future[int]
 
 
 class Proposer:
-    """`patience` in seconds, how long a proposal waits."""
+    """Writes proposals to etcd. Each proposal times out after `patience` seconds."""
 
     def __init__(self, client: EtcdClient, keys: KeyLayout, election: Election, patience: float) -> None:
         self._client = client
@@ -68,7 +67,7 @@ class Proposer:
             self._pending_count -= 1
 
     async def run(self, follower: LogApplier) -> None:
-        """Send what waits, until cancelled."""
+        """Send queued proposals until cancelled."""
         slots = asyncio.Semaphore(MAX_TXNS_IN_FLIGHT)
         try:
             async with asyncio.TaskGroup() as group:
@@ -80,7 +79,7 @@ class Proposer:
             _fail([*self._queue, *(p for sent in self._sent.values() for p in sent)], closed)
 
     def on_frame_applied(self, name: bytes, results: ApplyResults) -> None:
-        """A frame was applied on this replica: it may be one of ours."""
+        """Resolve the proposals of an applied frame, if this replica sent it."""
         for proposal, (index, error) in zip(self._sent.pop(name, ()), results, strict=False):
             if proposal.future.done():
                 continue
@@ -90,9 +89,9 @@ class Proposer:
                 proposal.future.set_exception(error)
 
     async def _next_batch(self) -> list[Proposal]:
-        """As many as fit into one txn, all under the same fence."""
+        """Wait for proposals, and return as many with the same fencing token as fit in one txn."""
         while True:
-            while self._queue and self._queue[0].future.done():  # nobody waits for it any more
+            while self._queue and self._queue[0].future.done():  # the caller gave up
                 self._queue.popleft()
             if self._queue:
                 break
@@ -117,7 +116,7 @@ class Proposer:
             finally:
                 slots.release()
             await follower.wait_for_revision(revision)
-            # Still waiting here: a snapshot stood for the frame before this replica read it.
+            # A proposal is still pending here only if a snapshot replaced the frame before this replica read it.
             _fail(
                 batch,
                 Unavailable("the change was committed, but its result is not known: check before you try again"),
@@ -128,7 +127,7 @@ class Proposer:
             self._sent.pop(name, None)
 
     async def _commit(self, name: bytes, batch: list[Proposal], follower: LogApplier) -> int:
-        """Put the frame; the revision at which it was put. Raises Unavailable, where it says so it may be there still."""
+        """Write the frame and return its revision. Raises Unavailable; unless the message rules it out, the frame may have committed."""
         epoch, fence = follower.epoch, batch[0].fence
         while True:
             frame = await self._prepare_frame(epoch, name, [proposal.data for proposal in batch])
@@ -144,12 +143,12 @@ class Proposer:
             if answer.succeeded:
                 return answer.header.revision
             there, pointer = (response.response_range.first for response in answer.responses)
-            if there.mod_revision:  # an earlier attempt arrived after all
+            if there.mod_revision:  # an earlier attempt succeeded
                 return there.mod_revision
             epoch = _next_epoch(epoch, pointer, fence)
 
     async def _prepare_frame(self, epoch: int, name: bytes, entries: Sequence[bytes]) -> bytes:
-        """The value of the entry key. A single large entry goes ahead in parts, which count for nothing without it."""
+        """Return the entry key's value. An oversized entry is first written as parts, which have no effect until that key exists."""
         if sum(map(len, entries)) <= MAX_FRAME_BYTES:
             return _encode(Frame(list(entries)))
         parts = split_into_parts(entries[0], MAX_FRAME_BYTES)
@@ -164,13 +163,13 @@ class Proposer:
 
 
 def _next_epoch(epoch: int, pointer: KeyValue, fence: int) -> int:
-    """The epoch in which to try again a frame that is not there. Raises Unavailable where that would not be safe."""
+    """Return the epoch in which to retry a frame that was not found. Raises Unavailable if a retry is unsafe."""
     if pointer.mod_revision == epoch:
-        assert fence  # nothing else can have failed
+        assert fence  # no other compare can have failed
         raise not_leader_error()
     if not pointer.mod_revision:
         raise Unavailable("the log in etcd is gone, so the change was not committed: was etcd recreated or restored?")
-    if decode_pointer(pointer.value).previous != epoch:  # frames of `epoch` are deleted: it may have been among them
+    if decode_pointer(pointer.value).previous != epoch:  # it may have committed and then been compacted
         raise Unavailable("this manager is behind: it does not know whether the change was committed")
     return pointer.mod_revision
 

@@ -1,6 +1,6 @@
-"""A log in etcd that begins with the state of another one: its prefix is reserved, then filled, by any manager that has it.
+"""Seeds a log in etcd with the state of another log: the prefix is first reserved, then filled.
 
-Each step may be done by several managers at once, and again: the state is the same on all, and the first one counts.
+Each step is idempotent and safe to run on several managers concurrently. They all have the same state, and the first write wins.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from manager.etcd.wire import compare_created, compare_modified, delete_op, pref
 
 
 async def reserve_prefix(client: EtcdClient, prefix: str, token: str) -> None:
-    """Keep others away from a prefix that nobody uses. Raises Conflict where somebody does."""
+    """Reserve an unused prefix for the migration `token`. Raises Conflict if the prefix is in use."""
     keys = KeyLayout(prefix)
     pointer = put_op(keys.pointer, msgspec.json.encode(SnapshotPointer(origin=token, arriving=True)))
     found = await client.range(keys.all, prefix_end(keys.all), limit=1)
@@ -27,7 +27,7 @@ async def reserve_prefix(client: EtcdClient, prefix: str, token: str) -> None:
 
 
 async def release_prefix(client: EtcdClient, prefix: str, token: str) -> None:
-    """Give a reservation back that nothing came of."""
+    """Release a reservation that was never filled."""
     keys = KeyLayout(prefix)
     found = await client.range(keys.pointer)
     if found.kvs and (pointer := decode_pointer(found.first.value)).arriving and pointer.origin == token:
@@ -35,8 +35,10 @@ async def release_prefix(client: EtcdClient, prefix: str, token: str) -> None:
 
 
 async def seed_etcd_log(client: EtcdClient, prefix: str, token: str, index: int, state: bytes) -> None:
-    """Let the log begin with `state`, which was another log's after entry `index`. Does nothing where it began already.
-    Raises Conflict where the prefix is not reserved for this move."""
+    """Seed the log with `state`, a snapshot of another log after entry `index`. Does nothing if it is already seeded.
+
+    Raises Conflict if the prefix is not reserved for this migration.
+    """
     keys = KeyLayout(prefix)
     found = await client.range(keys.pointer)
     pointer = decode_pointer(found.first.value) if found.kvs else SnapshotPointer()

@@ -1,6 +1,6 @@
-"""The part of etcd's v3 JSON gateway that the log speaks: answers as types, and the operations of a txn.
+"""Defines the subset of etcd's v3 JSON gateway that the log uses: response types and txn operations.
 
-In its JSON, 64-bit integers are texts and bytes are base64: msgspec turns both on its own.
+The gateway encodes 64-bit integers as strings and bytes as base64. msgspec converts both automatically.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class RangeResponse(msgspec.Struct, frozen=True):
 
     @property
     def first(self) -> KeyValue:
-        """The one that was asked for; all zero where it does not exist."""
+        """Return the first result, or a zero value if the key does not exist."""
         return self.kvs[0] if self.kvs else KeyValue()
 
 
@@ -49,7 +49,7 @@ class TxnResponse(msgspec.Struct, frozen=True):
 class Lease(msgspec.Struct, frozen=True, rename={"id": "ID", "ttl": "TTL"}):
     header: Header = Header()
     id: int = 0
-    ttl: int = 0  # seconds; 0: there is no such lease any more
+    ttl: int = 0  # seconds; 0 if the lease has expired
 
 
 class KeepAliveResponse(msgspec.Struct, frozen=True):
@@ -75,7 +75,7 @@ class WatchLine(msgspec.Struct, frozen=True):
 
 
 class ErrorResponse(msgspec.Struct, frozen=True):
-    """What every refusal looks like; `code` is gRPC's. The sentence is in `error` up to etcd 3.5, in `message` from then on."""
+    """Holds an error response with its gRPC `code`. The text is in `error` up to etcd 3.5, and in `message` in later versions."""
 
     code: int = 2
     error: Any = ""
@@ -87,22 +87,21 @@ class ErrorResponse(msgspec.Struct, frozen=True):
 
 
 def prefix_end(prefix: bytes) -> bytes:
-    """The end of the range of all keys that begin with `prefix`."""
+    """Return the exclusive end of the range of keys that start with `prefix`."""
     return prefix[:-1] + bytes([prefix[-1] + 1])
 
 
 def compare_created(key: bytes, revision: int) -> Op:
-    """Compare: `key` was created at `revision`; 0: it does not exist."""
+    """Require that `key` was created at `revision`, or does not exist if that is 0."""
     return {"key": key, "target": "CREATE", "create_revision": str(revision)}
 
 
 def compare_modified(key: bytes, revision: int) -> Op:
-    """Compare: `key` was last written at `revision`; 0: it does not exist."""
+    """Require that `key` was last written at `revision`, or does not exist if that is 0."""
     return {"key": key, "target": "MOD", "mod_revision": str(revision)}
 
 
 def compare_exists(key: bytes) -> Op:
-    """Compare: `key` exists."""
     return {"key": key, "target": "VERSION", "result": "GREATER", "version": "0"}
 
 
@@ -115,5 +114,5 @@ def get_op(key: bytes) -> Op:
 
 
 def delete_op(key: bytes, end: bytes = b"") -> Op:
-    """Remove `key`, or all keys from it up to `end`, which stays."""
+    """Delete `key`, or all keys in [key, end)."""
     return {"request_delete_range": {"key": key, "range_end": end}}

@@ -1,1 +1,6 @@
-"""The cluster's accounts for registries: kept for all nodes, renewed by helpers, tried by the leader."""
+"""Manages the registry credentials that the whole cluster shares.
+
+Admins store a password, or name a Docker credential helper, for each registry. The credentials are stored encrypted and sent to
+the nodes. The leader periodically refreshes those that come from a helper, verifies all of them against their registries, and
+records failures in the store.
+"""

@@ -1,4 +1,4 @@
-"""Accounts for registries: kept for all nodes, listed and removed by admins. Passwords are never shown."""
+"""Admin endpoints that add, list and remove registry credentials. Passwords are never shown to users."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ MAX_REGISTRIES = 50
 
 
 class RegistryLoginRequest(Spec, frozen=True, kw_only=True):
-    """With a name and a password, or with a helper. `env` has NAME=VALUE for it."""
+    """A request to store either a username and password or a credential helper. `env` holds NAME=VALUE pairs for the helper."""
 
     registry: str = ""
     username: str = ""
@@ -42,7 +42,7 @@ class RegistryLoginRequest(Spec, frozen=True, kw_only=True):
 
 
 class RegistryCredentialsApi(Endpoints):
-    """`log_in` tries an account at its registry."""
+    """Serves registry credentials. `log_in` verifies credentials against their registry."""
 
     def __init__(self, context: Context, log_in: LogIn) -> None:
         super().__init__(context)
@@ -61,7 +61,7 @@ class RegistryCredentialsApi(Endpoints):
         return http.json_response([_credentials_json(account) for account in found])
 
     async def create(self, request: web.Request) -> web.Response:
-        """The account replaces the one that is there for its registry."""
+        """Store credentials, replacing any existing ones for the same registry."""
         wish = await http.read_json(request, RegistryLoginRequest)
         spec, environment = _spec_from_request(wish), _parse_env(wish.env)
         login = await self._verify_login(wish, spec.name, environment)
@@ -82,7 +82,7 @@ class RegistryCredentialsApi(Endpoints):
     async def _verify_login(
         self, wish: RegistryLoginRequest, registry: str, environment: dict[str, str]
     ) -> RegistryLogin:
-        """Where the registry gives a token for the password, the token is kept instead. Raises ShoalError."""
+        """Log in and return the credentials to store. An identity token from the registry replaces the password. Raises ShoalError."""
         if wish.helper:
             header = await helper.fetch_credentials(wish.helper, registry, environment)
             await self._log_in(header)
@@ -103,14 +103,14 @@ class RegistryCredentialsApi(Endpoints):
         return await self._commit_and_respond(build)
 
     async def get_auth_headers(self, _: web.Request) -> web.Response:
-        """For this node's daemon, which looks up what images mean: those that services of whoever asks may use."""
+        """Return the auth headers that the caller's services are allowed to use, so that the local daemon can resolve image digests."""
         confined = caller.current().role == DEPLOY
         known = [one for one in self._context.store.view().all(RegistryAccount) if one.spec.shared or not confined]
         return http.json_response(auth_headers_by_registry(self._context.vault.unseal, known))
 
 
 def _spec_from_request(wish: RegistryLoginRequest) -> RegistryAccountSpec:
-    """Raises InvalidArgument."""
+    """Validate the request and return its spec. Raises InvalidArgument."""
     name = registry_domain(wish.registry)
     with suppress(InvalidArgument):
         if parse_reference(f"{name}/image").domain != name:
@@ -129,7 +129,7 @@ def _spec_from_request(wish: RegistryLoginRequest) -> RegistryAccountSpec:
 
 
 def _parse_env(env: Sequence[str]) -> dict[str, str]:
-    """Raises InvalidArgument."""
+    """Parse NAME=VALUE pairs. Raises InvalidArgument."""
     pairs = [text.partition("=") for text in env]
     if any(not name or not equals or "\0" in value for name, equals, value in pairs):
         raise InvalidArgument("Env takes NAME=VALUE")

@@ -1,7 +1,7 @@
-"""Docker's credential helpers: docker-credential-HELPER tells the present password for a registry.
+"""Runs Docker credential helpers (docker-credential-HELPER) to get the current password for a registry.
 
-One runs on the node of the manager that asks, as a user of its own who has no rights there, with nothing in its environment but what the
-account has. It is found on the PATH of the node's daemon: whoever may log the cluster in names a program, and brings none.
+A helper runs on the calling manager's node as a dedicated unprivileged user, with only PATH, HOME and the configured variables in
+its environment. It is looked up on the daemon's PATH, so an admin can select an installed executable but cannot supply one.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from common.errors import InvalidArgument, NotFound, ShoalError
 from common.parse import encode_header
 from common.reference import DEFAULT_DOMAIN
 
-HELPER_UID = 61000  # whom neither distributions nor systemd know: others that run as `nobody` would see its environment
+HELPER_UID = 61000  # unused by distributions and systemd; with a shared UID, other processes could read the environment
 HELPER_TIMEOUT = 30.0  # seconds
-MAX_OUTPUT_BYTES = 1 << 16  # bytes of an answer
+MAX_OUTPUT_BYTES = 1 << 16
 _HELPER_NAME_PATTERN = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
-_DOCKER_HUB_URL = "https://index.docker.io/v1/"  # as helpers know it
-_TOKEN_USERNAME = "<token>"  # the user name with an identity token
+_DOCKER_HUB_URL = "https://index.docker.io/v1/"  # Docker Hub's address as helpers expect it
+_TOKEN_USERNAME = "<token>"  # username that marks an identity token
 _SETPRIV_OPTIONS = (
     "--reuid",
     str(HELPER_UID),
@@ -46,7 +46,7 @@ class _HelperResponse(msgspec.Struct, rename="pascal"):
 
 
 def validate_helper_name(name: str) -> str:
-    """Raises InvalidArgument."""
+    """Return `name` if it is a valid helper name. Raises InvalidArgument."""
     if not _HELPER_NAME_PATTERN.fullmatch(name):
         raise InvalidArgument(
             f"invalid helper {name[:100]!r}: for the program docker-credential-ecr-login it is ecr-login"
@@ -55,7 +55,7 @@ def validate_helper_name(name: str) -> str:
 
 
 async def fetch_credentials(name: str, registry: str, environment: Mapping[str, str]) -> str:
-    """The account as clients send it (X-Registry-Auth). Raises ShoalError."""
+    """Run a helper and return the credentials as an X-Registry-Auth header. Raises ShoalError."""
     program = f"docker-credential-{validate_helper_name(name)}"
     if (path := shutil.which(program)) is None:
         raise NotFound(f"the program {program} is not there: install it on all managers' nodes")
@@ -71,7 +71,10 @@ async def fetch_credentials(name: str, registry: str, environment: Mapping[str, 
 
 
 def _read_ecr_error(home: Path) -> str:
-    """Amazon's helper answers "credentials not found" whatever went wrong: the reason is in its log alone, which goes with the folder."""
+    """Return the last error in the ECR helper's log, which is deleted with `home`.
+
+    That helper prints "credentials not found" for every failure and writes the real cause only to its log.
+    """
     file = home.resolve() / ".ecr/log/ecr-login.log"
     if file.resolve() != file or not file.is_file():
         return ""
@@ -93,7 +96,10 @@ def _parse_response(program: str, registry: str, said: bytes) -> str:
 
 
 async def _run_helper(command: list[str], given: str, home: str, environment: Mapping[str, str]) -> tuple[int, bytes]:
-    """Exit code and output, or what it complained of where there is none; whatever it started ends with it. Raises ShoalError."""
+    """Run a helper and return its exit code and stdout, or its stderr if stdout is empty.
+
+    Its process group is killed afterward. Raises ShoalError.
+    """
     with tempfile.TemporaryFile() as complaints:
         code, said = await _run_unprivileged(command, given, home, environment, complaints)
         complaints.seek(0)
@@ -119,7 +125,7 @@ async def _run_unprivileged(
     assert process.stdout is not None
     try:
         async with asyncio.timeout(HELPER_TIMEOUT):
-            with suppress(ConnectionError):  # it need not read that
+            with suppress(ConnectionError):  # the helper may exit without reading stdin
                 process.stdin.write(given.encode())
                 process.stdin.write_eof()
             said = b""

@@ -1,6 +1,6 @@
-"""The leader keeps the cluster's accounts for registries good: it asks their helpers anew, and tries each at its registry.
+"""Refreshes registry credentials from their helpers and verifies them against their registries, on the leader.
 
-What comes of it stands in the store, where nodes get it from, and `shoal doctor` its words.
+The results are written to the store, which supplies the credentials to nodes and the errors to `shoal doctor`.
 """
 
 from __future__ import annotations
@@ -20,13 +20,9 @@ from manager.state.logins import RegistryLogin, seal_registry_login, unseal_regi
 from manager.state.lookup import node_name
 from manager.store.base import Change, Put, View
 
-POLL_INTERVAL = 5.0  # seconds between two looks at what is due
-HELPER_REFRESH_INTERVAL = (
-    600.0  # seconds between two questions to a helper: the shortest passwords of clouds hold for an hour
-)
-PASSWORD_CHECK_INTERVAL = (
-    3600.0  # seconds between two tries of a password: registries lock accounts that are refused too often
-)
+POLL_INTERVAL = 5.0  # seconds
+HELPER_REFRESH_INTERVAL = 600.0  # seconds; the shortest-lived cloud passwords last an hour
+PASSWORD_CHECK_INTERVAL = 3600.0  # seconds; registries lock accounts after too many failed logins
 
 LogIn = Callable[[str], Awaitable[str]]
 FetchCredentials = Callable[[str, str, Mapping[str, str]], Awaitable[str]]
@@ -34,7 +30,7 @@ log = structlog.get_logger()
 
 
 class CredentialRefresher:
-    """`run()` for as long as the manager runs."""
+    """Refreshes credentials while this manager is the leader. `run()` runs for the lifetime of the manager."""
 
     def __init__(
         self,
@@ -60,7 +56,7 @@ class CredentialRefresher:
                 await asyncio.sleep(POLL_INTERVAL)
 
     async def _wait_for_credentials(self) -> None:
-        """Return once there is an account: until then there is no work."""
+        """Wait until the store contains registry credentials."""
         events = self._store.watch()
         while not self._store.view().count(RegistryAccount):
             await anext(events)
@@ -86,7 +82,7 @@ class CredentialRefresher:
             log.warning("an account for a registry has to wait", registry=account.spec.name, reason=error.message)
 
     async def _fetch_and_verify(self, account: RegistryAccount, login: RegistryLogin) -> tuple[RegistryLogin, str]:
-        """With what is wrong now. A registry that this node cannot reach says nothing of the account."""
+        """Return the refreshed login and its error, if any. An unreachable registry leaves the previous error unchanged."""
         try:
             if account.spec.helper:
                 header = await self._fetch_credentials(account.spec.helper, account.spec.name, login.environment)
@@ -100,7 +96,7 @@ class CredentialRefresher:
         return login, ""
 
     def _record_result(self, view: View, seen: RegistryAccount, login: RegistryLogin, trouble: str) -> Sequence[Change]:
-        """Nothing where somebody logged in anew meanwhile."""
+        """Return the change that records a refresh result, unless the credentials were replaced in the meantime."""
         now, vault = view.get(RegistryAccount, seen.id), self._context.vault
         if now is None or now.sealed != seen.sealed:
             return ()

@@ -1,4 +1,4 @@
-"""The control loops; `all_loops()` is what a leader runs."""
+"""Builds the list of control loops that the leader runs."""
 
 from __future__ import annotations
 
@@ -33,7 +33,10 @@ from manager.state.vault import Vault
 def all_loops(
     ids: IdGenerator = object_id, vault: Vault | None = None, silence: Callable[[str], float] = lambda node_id: 0.0
 ) -> list[Loop]:
-    """One of each, in the order in which work runs through them; that of the cluster's key where there is one. `silence`: see Homes."""
+    """Return one instance of each loop, in pipeline order.
+
+    Key rotation is included only if there is a `vault`. For `silence`, see VolumePlacementLoop.
+    """
     usage = NodeLoadCache()
     return [
         VolumePlacementLoop(silence),

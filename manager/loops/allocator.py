@@ -1,6 +1,6 @@
-"""Allocation: subnets for networks, endpoints for services, and tasks NEW → PENDING once they have their addresses.
+"""Allocates subnets to networks, endpoints to services and addresses to tasks (NEW → PENDING).
 
-What cannot be had is said in the task's status and tried again when something is freed. How things are chosen is in
+A failed allocation is reported in the task's status and retried when a resource is freed. The algorithms are in
 manager/allocator.
 """
 
@@ -28,11 +28,11 @@ from manager.state.specs import template_at_version, uses_ingress
 from manager.store.base import Change, ObjectChange, Put, View
 
 PENDING_MESSAGE = "pending task scheduling"
-BATCH_SIZE = 2000  # tasks in one commit
+BATCH_SIZE = 2000  # tasks per commit
 
 
 class Allocator:
-    """Keys are "service:<id>", "services", "waiting" (services that lack something), "networks", "nodes" and "tasks" (NEW ones)."""
+    """Keys are "service:<id>", "services", "waiting" (incompletely allocated services), "networks", "nodes" and "tasks" (NEW tasks)."""
 
     name = "allocator"
     serial = True
@@ -40,7 +40,7 @@ class Allocator:
 
     def __init__(self) -> None:
         self._queue = AllocationQueue()
-        self._incomplete_services: dict[str, None] = {}  # services that were not complete at the last look
+        self._incomplete_services: dict[str, None] = {}  # IDs of services with incomplete endpoints
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         subject, before, after = change.object, change.before, change.after
@@ -97,7 +97,7 @@ class Allocator:
                 self._incomplete_services.pop(id, None)
                 continue
             self._incomplete_services[id] = None
-            with suppress(Conflict):  # its tasks say why
+            with suppress(Conflict):  # reported in the status of its tasks
                 yield Put(replace(service, endpoint=allocate_endpoint(view, service, networks)))
 
     def _allocate_tasks(self, view: View) -> Iterator[Change | Requeue]:
@@ -125,7 +125,7 @@ def _task_keys(change: ObjectChange) -> tuple[str, ...]:
 
 
 def _node_keys(change: ObjectChange) -> tuple[str, ...]:
-    """Nodes get addresses on the ingress network with the first service that is on it."""
+    """Return the "nodes" key if the service joined the ingress network, because nodes get their ingress addresses on first use."""
     before, after = (
         bool(service.endpoint.ports) or uses_ingress(service.spec) if isinstance(service, Service) else False
         for service in (change.before, change.after)

@@ -1,5 +1,8 @@
-"""Volumes of databases that replicate themselves: where a home was silent for long enough, a task may begin with an empty volume elsewhere,
-and gets its data from the others. The scheduler chooses the node. Until it finds one, a home that comes back stays the home.
+"""Reprovisions the volumes of databases that do their own replication.
+
+Once the primary has been unreachable for long enough, the volume is marked `released`: a task may start with an empty volume on
+another node and recover its data from the other database members. If the primary returns before the scheduler finds such a node,
+it remains the primary.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ from manager.store.base import View
 
 
 def release_if_lost(view: View, home: VolumeHome, silence: Callable[[str], float]) -> tuple[VolumeHome, float]:
-    """The home, released where it is time for that; else in how many seconds it may be, 0 where that is not in sight."""
+    """Return the placement with `released` updated, and the seconds until a release is due (0 if none is pending)."""
     is_lost = view.get(Node, home.node_id) is not None and not is_node_ready(view, home.node_id)
     if not is_lost or not home.spec.anew or has_replica(view, home):
         return replace(home, released=False), 0

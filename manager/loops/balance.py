@@ -1,7 +1,7 @@
-"""Rebalancing: a few tasks at a time move to nodes where they are better off, until all are where they would be placed today.
+"""Rebalances the cluster by moving a few tasks at a time, until the scheduler would not place any of them better.
 
-Which ones move is in manager/scheduler/balance.py. A new task starts on its node beside the one that it replaces, which is stopped when the
-new one serves. Everything is derived from the tasks and `Cluster.rebalancing`, so that a new leader goes on.
+manager/scheduler/balance.py selects the tasks. Each replacement starts first, and the old task is stopped once the new one is
+healthy. Progress is derived from the tasks and `Cluster.rebalancing`, so a new leader can resume.
 """
 
 from __future__ import annotations
@@ -31,16 +31,16 @@ from manager.state.slots import (
 from manager.store.base import Change, ObjectChange, Put, View
 from manager.validation.releases import find_outdated_manager
 
-MAX_CONCURRENT_MOVES = 5  # tasks in the whole cluster
-POLL_INTERVAL = timedelta(seconds=1)  # between two looks at tasks that move
-AUTO_REBALANCE_DELAY = timedelta(seconds=30)  # after which a node that came gets tasks by itself
-SCHEDULING_TIMEOUT = timedelta(seconds=10)  # within which a new task has to find room on its node
-STARTUP_TIMEOUT = timedelta(minutes=10)  # within which it has to serve
+MAX_CONCURRENT_MOVES = 5  # tasks, cluster-wide
+POLL_INTERVAL = timedelta(seconds=1)  # while tasks are moving
+AUTO_REBALANCE_DELAY = timedelta(seconds=30)  # from a node becoming available to rebalancing
+SCHEDULING_TIMEOUT = timedelta(seconds=10)  # for a replacement task to be scheduled
+STARTUP_TIMEOUT = timedelta(minutes=10)  # for a replacement task to become healthy
 MOVES, NODES = "moves", "nodes"
 
 
 class Rebalancer(TaskCreatingLoop):
-    """The keys are MOVES, and NODES for when one has come. `usage` is the one that the scheduler keeps."""
+    """Keys are MOVES, and NODES when a node becomes schedulable. `usage` is shared with the scheduler, which maintains it."""
 
     name = "balance"
     serial = True
@@ -49,10 +49,8 @@ class Rebalancer(TaskCreatingLoop):
     def __init__(self, usage: NodeLoadCache, ids: IdGenerator = object_id) -> None:
         super().__init__(ids)
         self._usage = usage
-        self._moving: dict[str, Task] = {}  # tasks on their way to another one's place, as they were made
-        self._failed_services: set[str] = (
-            set()
-        )  # services of which one did not get there: they stay until all is at rest
+        self._moving: dict[str, Task] = {}  # replacement tasks, as they were created
+        self._failed_services: set[str] = set()  # services with a failed move; skipped until rebalancing ends
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         before, after = change.before, change.after
@@ -97,7 +95,7 @@ class Rebalancer(TaskCreatingLoop):
             yield Put(replace(task, replaces=old.id, restarts=old.restarts))
 
     def _advance_move(self, view: View, made: Task) -> Iterator[Change]:
-        """What brings the task closer to its place. It is forgotten once nothing is left to do."""
+        """Yield the next step of a move, and stop tracking the move once it is finished."""
         task, old = view.get(Task, made.id), view.get(Task, made.replaces)
         serves = old is not None and should_run(old)
         if task is None or not should_run(task):
@@ -106,7 +104,7 @@ class Rebalancer(TaskCreatingLoop):
             del self._moving[made.id]
         elif task.status.state.order < TaskState.ASSIGNED.order:
             if not serves or view.now > task.created_at + SCHEDULING_TIMEOUT:
-                yield remove_task(task)  # another one may fill its slot on any node
+                yield remove_task(task)  # its slot can then be filled on any node
         elif old is None or is_task_stopped(view, old):
             del self._moving[made.id]
         elif serves and _is_stable(view, task):
@@ -116,7 +114,7 @@ class Rebalancer(TaskCreatingLoop):
 
 
 def _is_stable(view: View, task: Task) -> bool:
-    """Whether it has served for as long as an update would watch it."""
+    """Return whether the task has been healthy for the service's update monitor period."""
     service, status = view.get(Service, task.service_id), task.status
     given = service.spec.update_config if service else None
     watched = timedelta_from_ns((given and given.monitor) or UpdateConfig().monitor)

@@ -1,7 +1,7 @@
-"""A control loop: one class with two pure methods. Loops never call one another; they meet in the store.
+"""Defines the control loop interface. Loops never call each other and communicate only through the store.
 
-The driver alone knows leadership, batching and retries: for every event it asks each loop which keys it concerns, then
-reconciles those keys against a fresh view and commits what comes back. A conflict means the key is tried again.
+The driver handles leadership, batching and retries. For every event it collects the affected keys from each loop, reconciles them
+against a fresh view and commits the result. A key is retried after a version conflict.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from manager.store.base import Change, ObjectChange, StoredObject, View
 
 
 class Requeue(msgspec.Struct, frozen=True):
-    """Reconcile `key` again at `at`, whatever happens until then."""
+    """Requests that `key` be reconciled again at `at`, even if nothing changes."""
 
     key: str
     at: datetime
@@ -26,24 +26,24 @@ class Requeue(msgspec.Struct, frozen=True):
 
 class Loop(Protocol):
     name: str
-    serial: bool  # each key is reconciled on what the one before it has committed: keys compete for the same things
+    serial: bool  # commit after each key, because keys compete for the same resources
 
     @property
     def kinds(self) -> tuple[type[StoredObject], ...]:
-        """Of what objects: changes of others do not concern this loop."""
+        """The object types whose changes this loop receives."""
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
-        """Which of this loop's keys one changed object concerns; constant work, never a scan."""
+        """Return the keys that a change affects. Must run in constant time and never scan the store."""
 
     def start(self, view: View) -> Iterable[str]:
-        """All keys to look at when leadership begins."""
+        """Return the keys to reconcile at the start of a leadership term."""
 
     def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
-        """What has to change so that `key` is as wanted. Pure: `view.now` is the only clock."""
+        """Return the changes that bring `key` to its desired state. Must be pure: `view.now` is the only clock."""
 
 
 class TaskCreatingLoop:
-    """A loop that makes tasks: `ids` has an id for each."""
+    """Base class for loops that create tasks. `ids` generates the task IDs."""
 
     def __init__(self, ids: IdGenerator = object_id) -> None:
         self._new_id = ids

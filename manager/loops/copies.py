@@ -1,6 +1,6 @@
-"""The registry's content: each blob on as many nodes as the cluster's settings say, also after nodes went, and none that nobody needs.
+"""Keeps each registry blob on the configured number of nodes, and deletes unreferenced blobs.
 
-What a node that is down has is made up for elsewhere after some patience. Which nodes: manager/registry/placing.py.
+Blobs on a node that is down are replicated elsewhere after a grace period. manager/registry/placing.py selects the nodes.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ ALL_KEY, NODE_PREFIX = "all", "node:"
 
 
 class BlobReplicationLoop:
-    """Keys are ids of contents, "node:<id>" and "all"."""
+    """Keys are content IDs, "node:<id>" and "all"."""
 
     name = "copies"
     serial = False
@@ -49,7 +49,7 @@ class BlobReplicationLoop:
 
 
 def _reconcile_node(view: View, key: str) -> list[Change | Requeue]:
-    """Contents that the node has or is to have and, where it can take more, those that are on too few."""
+    """Reconcile the content assigned to a node and, if the node can accept more, all under-replicated content."""
     node = view.get(Node, key.removeprefix(NODE_PREFIX))
     concerned = {content.id: content for content in view.find(RegistryContent, "node", key.removeprefix(NODE_PREFIX))}
     if node is not None and can_store_content(node):
@@ -73,7 +73,7 @@ def _registry_settings(cluster: object) -> object:
 
 
 class BlobGarbageCollector:
-    """What was put into a repository and is named by no manifest there goes after a day. Keys are ids of blobs."""
+    """Deletes blobs that no manifest in their repository has referenced for a day. Keys are blob IDs."""
 
     name = "idle blobs"
     serial = False

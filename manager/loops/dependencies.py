@@ -1,7 +1,7 @@
-"""Dependencies: lets tasks of a new version run once the services that theirs depends on are as they have to be, and gives a service
-new tasks after the update of one that it follows.
+"""Unblocks a service's new tasks once its `depends_on` conditions are met, and restarts it after an update of a dependency that
+has `restart` set.
 
-The tasks are there before that, wanted READY; the restart loop lets them run, and the updater replaces older ones.
+Blocked tasks already exist, with desired state READY. The restart loop starts them, and the updater replaces older ones.
 """
 
 from __future__ import annotations
@@ -20,8 +20,9 @@ from manager.store.indices import task_phases
 
 
 class DependencyLoop:
-    """Keys are "service:<id>" for a service itself; for those that depend on another one, "name:<its full name>" after its change, and
-    "tasks:<its id>" after that of a task."""
+    """Keys are "service:<id>" for a service itself, and "name:<full name>" (service changed) or "tasks:<id>" (task changed) for
+    its dependents.
+    """
 
     name = "dependencies"
     serial = False
@@ -76,13 +77,13 @@ def _reconcile_service(view: View, service: Service) -> Iterator[Change]:
 
 
 def _dependency_generations(view: View, service: Service) -> dict[str, tuple[int, int]]:
-    """The turns of the services whose updates bring new tasks, as far as they are through."""
+    """Return the (spec version, job iteration) of each dependency that has `restart` set and whose update has finished."""
     pairs = ((d.service, resolve_dependency(view, service, d)) for d in service.spec.depends_on if d.restart)
     return {name: current_generation(found) for name, found in pairs if found is not None and is_rollout_settled(found)}
 
 
 def _phase_changed(change: ObjectChange) -> bool:
-    """Whether the task got closer to what others wait for, or farther from it."""
+    """Return whether the task was created, was deleted or changed a phase that dependents may wait for."""
     before, after = change.before, change.after
     if not isinstance(before, Task) or not isinstance(after, Task):
         return True

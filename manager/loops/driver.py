@@ -1,6 +1,7 @@
-"""The driver: runs all loops while this manager leads. It alone knows leadership, batching and retries.
+"""Runs all control loops while this manager is the leader, and handles their batching and retries.
 
-Events come in by one task, batches go out by another; a loop is only asked once it has heard of all that its view holds.
+One task consumes store events and another commits batches. A loop reconciles a view only after it has observed every event up to
+that view's revision.
 """
 
 from __future__ import annotations
@@ -18,21 +19,21 @@ from manager.store.base import Event
 from manager.store.store import StateStore
 
 log = structlog.get_logger()
-RETRY_DELAY = 0.5  # seconds until a batch is tried again that no quorum took
+RETRY_DELAY = 0.5  # seconds, after a commit fails for lack of quorum or disk space
 
 
 class LoopDriver:
     def __init__(self, store: StateStore, loops: Sequence[Loop]) -> None:
         self._store = store
         self._loops = loops
-        self._queue: WorkQueue | None = None  # while this manager leads
+        self._queue: WorkQueue | None = None  # None unless this manager is the leader
 
     def backlog(self) -> Mapping[str, int]:
-        """How many keys each loop has to look at; nothing where this manager does not lead."""
+        """Return the number of queued keys per loop, or an empty mapping on a follower."""
         return self._queue.backlog() if self._queue else {}
 
     async def run(self) -> None:
-        """Lead whenever the store says so, for ever. Raises LoopError where a loop fails."""
+        """Run the loops during every leadership term, until canceled. Raises LoopError if a loop fails."""
         while True:
             await self._store.wait_for_leadership(True)
             log.info("leading")
@@ -52,7 +53,7 @@ class LoopDriver:
 
 
 class LeaderTerm:
-    """One term: a work queue, and the two tasks around it."""
+    """Runs a work queue for the duration of one leadership term."""
 
     def __init__(self, store: StateStore, queue: WorkQueue) -> None:
         self._store = store
@@ -87,7 +88,7 @@ class LeaderTerm:
                 await self._wait_for_change(None if wake is None else (wake - view.now).total_seconds())
 
     async def _wait_for_change(self, timeout: float | None) -> None:
-        """Until something moved, or for `timeout` seconds at most."""
+        """Wait for the next store event, for at most `timeout` seconds."""
         self._store_changed.clear()
         await wait_wall_clock(timeout, self._store_changed)
 

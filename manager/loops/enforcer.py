@@ -1,6 +1,6 @@
-"""Constraint enforcement: tasks leave a node that no longer meets their constraints; their slots are filled elsewhere.
+"""Stops tasks whose node no longer satisfies their placement constraints, so that they are rescheduled elsewhere.
 
-Draining is the restart loop's, global services are their own loop's, changed services the updater's.
+The restart loop handles drained nodes, the global loop handles global services, and the updater handles changed constraints.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from manager.store.base import Change, ObjectChange, View
 
 
 class ConstraintEnforcer:
-    """Keys are node ids."""
+    """Keys are node IDs."""
 
     name = "enforcer"
     serial = False

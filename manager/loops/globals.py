@@ -1,4 +1,4 @@
-"""Global services: one task on every node that may hold one. Replacing what fails is the restart loop's work."""
+"""Keeps one task of each global service on every eligible node. The restart loop replaces failed tasks."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""What becomes of volumes' homes: what services want of them, which nodes have copies, and who takes a lost home's place.
+"""Reconciles volume placements: their specs, their replica nodes and failover.
 
-A home that is silent for as long as its volume says gives its place to the node with the newest copy. `silence`: for how many seconds the
-leader surely heard nothing of a node; clocks that people set say nothing about that. Moves are in moves.py, and the first home of a volume
-is the scheduler's.
+When a primary has sent no heartbeat for the volume's failover timeout, the node with the newest replica is promoted. Planned
+moves are in manager/loops/moves.py, and the scheduler chooses a volume's first primary.
 """
 
 from __future__ import annotations
@@ -38,13 +37,17 @@ from manager.state.specs import task_spec
 from manager.store.base import Change, Delete, ObjectChange, Put, View
 from manager.validation.releases import find_outdated_manager
 
-UPGRADE_POLL_INTERVAL = timedelta(minutes=1)  # until we look again whether all managers know homes
+UPGRADE_POLL_INTERVAL = timedelta(minutes=1)  # while some manager is too old to support placements
 _STATE_WITH_DATA = VolumeState(number=1)
-REQUEUE_MARGIN = 0.05  # seconds: a silence that is nearly long enough is looked at once more
+REQUEUE_MARGIN = 0.05  # seconds added to a timeout, so that it has expired on requeue
 
 
 class VolumePlacementLoop:
-    """Keys are "home:<id>", "service:<id>", "node:<id>", and "volume:<name>" of one that is to go, or went."""
+    """Keys are "home:<placement id>", "service:<id>", "node:<id>", and "volume:<name>" for a volume removal request.
+
+    `silence` returns the seconds for which the leader is certain to have received no heartbeat from a node. Wall clocks can be
+    changed, so they cannot be used for this.
+    """
 
     name = "homes"
     serial = True
@@ -113,7 +116,7 @@ class VolumePlacementLoop:
     def _reconcile_volume(
         self, view: View, home: VolumeHome, blockers: Sequence[VolumeHome], to: str, preferred: Container[str]
     ) -> Iterator[Change | Requeue]:
-        """Reconcile one volume. `blockers` and `to` are passed to `moves.moved`, and `preferred` to `copy_nodes`."""
+        """Reconcile one volume. `blockers` and `to` are passed to `advance_move`, and `preferred` to `select_replica_nodes`."""
         if leaving := _removal_step(view, home):
             yield leaving
             return
@@ -130,7 +133,7 @@ class VolumePlacementLoop:
         if after != home:
             yield Put(after)
         if next_id and (node := view.get(Node, home.node_id)):
-            yield Put(node)  # as it was seen, down: if it has come back since then, nothing of this is done
+            yield Put(node)  # version check: the commit fails if the node has come back
         yield from map(shut_down_task, _tasks_to_stop(view, after))
         moments = (
             moves.next_move_check(view, after),
@@ -141,11 +144,10 @@ class VolumePlacementLoop:
             yield Requeue(f"home:{home.id}", min(later))
 
     def _failover_target(self, view: View, home: VolumeHome) -> tuple[str, float]:
-        """The id of the node that takes the home's place now; else "", and in how many seconds one may: 0 where none is in sight."""
+        """Return (ID of the node to promote now, 0), or ("", seconds until a failover may be due), or ("", 0) if none is pending."""
         if is_node_ready(view, home.node_id):
-            lost = (
-                home.states.get(home.node_id, _STATE_WITH_DATA).number == 0
-            )  # the node says so itself: its disk is another one, or was emptied
+            # the node reports no data: its disk was replaced or wiped
+            lost = home.states.get(home.node_id, _STATE_WITH_DATA).number == 0
             return next(
                 (node.id for node in failover_candidates(view, home) if lost and is_node_ready(view, node.id)), ""
             ), 0
@@ -155,12 +157,12 @@ class VolumePlacementLoop:
             if (left := max(after - self._heartbeat_age(id) for id in waits_for)) > 0:
                 return "", left + REQUEUE_MARGIN
             if is_node_ready(view, node.id):
-                return node.id, 0  # also where it takes no tasks: the volume then moves on, and nothing is lost
+                return node.id, 0  # even if unschedulable: the volume then moves without data loss
         return "", 0
 
 
 def _relevant_node_fields(node: object) -> object:
-    """What of a node matters to volumes."""
+    """Return the node fields that affect volume placement."""
     if not isinstance(node, Node):
         return None
     description = node.description
@@ -168,7 +170,7 @@ def _relevant_node_fields(node: object) -> object:
 
 
 def _relevant_placement_fields(home: object) -> object:
-    """All but how new copies are, which changes all the time, unless somebody waits for that."""
+    """Return a value for change detection. Replica freshness changes constantly, so it is included only during a move."""
     if not isinstance(home, VolumeHome):
         return None
     if home.moving:
@@ -195,7 +197,7 @@ def _placements_for_key(view: View, kind: str, id: str) -> Iterable[VolumeHome]:
 
 
 def _backfill_placements(view: View, service_id: str) -> Iterator[Change | Requeue]:
-    """Of volumes whose tasks came before there were homes."""
+    """Create placements for volumes whose tasks predate placement records."""
     service = view.get(Service, service_id)
     if service is None or all(find_placement(view, name) for name in mounted_volume_names(view, service)):
         return
@@ -216,13 +218,17 @@ def _backfill_placements(view: View, service_id: str) -> Iterator[Change | Reque
 
 
 def _fail_over(home: VolumeHome, node_id: str) -> VolumeHome:
-    """The lost home is to hear of it, whether or not it ever told what it has."""
+    """Promote a node. The old primary gets an entry in `states` even if it never reported one, so that it is notified."""
     states = {home.node_id: VolumeState(number=home.number), **home.states}
     return moves.promote_replica(replace(home, states=states), node_id)
 
 
 def _removal_step(view: View, home: VolumeHome) -> Change | None:
-    """What becomes of a home whose volume is to go from all nodes: copies go, and it is forgotten once nobody has any of it."""
+    """Return the next step in removing a volume from all nodes, if any.
+
+    Replicas are dropped, and the placement is deleted once no node has data. The removal is canceled if a service uses the volume
+    again.
+    """
     if next(pinned_volume_users(view, home.spec.name), None):
         return Put(replace(home, leaving=False, number=home.number + 1)) if home.leaving else None
     if any(wish.spec.name == home.spec.name for wish in view.find(Volume, "name", home.spec.name.lower())):
@@ -232,8 +238,11 @@ def _removal_step(view: View, home: VolumeHome) -> Change | None:
 
 
 def _tasks_to_stop(view: View, home: VolumeHome) -> Iterator[Task]:
-    """Tasks that must not use the volume where they are: nobody while it moves, nobody at a former home, and nobody on a drained node that
-    the volume does not leave."""
+    """Yield the tasks that must stop using the volume.
+
+    These run on the primary during a cutover, on a former primary, or on a drained primary that the volume is not moving away
+    from.
+    """
     node, name = view.get(Node, home.node_id), home.spec.name
     if home.closed:
         yield from (

@@ -1,4 +1,4 @@
-"""What must hold at every revision, whatever the loops, the workers and the users do. Used by tests and by nothing else."""
+"""Checks invariants that must hold at every store revision. Used only by tests."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from manager.store.base import ObjectChange, View
 
 
 def check_invariants(view: View) -> list[str]:
-    """All that is wrong in `view`, as sentences."""
+    """Return a description of every invariant violation in `view`."""
     return [
         *_check_slots(view),
         *_check_addresses(view),
@@ -26,7 +26,7 @@ def check_invariants(view: View) -> list[str]:
 
 
 def check_transition(change: ObjectChange) -> list[str]:
-    """What is wrong with one object's step: a task never moves backwards nor to another node, a volume's homes are counted."""
+    """Return the violations in one change: a task never regresses or changes nodes, and a new primary requires a higher epoch."""
     before, after = change.before, change.after
     if isinstance(before, VolumeHome) and isinstance(after, VolumeHome):
         counted = after.number > before.number or (after.number, after.node_id) == (before.number, before.node_id)
@@ -44,7 +44,7 @@ def check_transition(change: ObjectChange) -> list[str]:
 
 
 def _check_slots(view: View) -> Iterator[str]:
-    """One live task in a slot, and one more of another version during a start-first update, or on its way to another one's place."""
+    """Check that a slot has one live task, or two during a start-first update or a rebalancing move."""
     for service in view.all(Service):
         for slot, tasks in group_by_slot(view.find(Task, "service", service.id)).items():
             alive = [task for task in tasks if should_run(task)]

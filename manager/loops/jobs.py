@@ -1,4 +1,4 @@
-"""Jobs: tasks that run once to completion. A run begins with each update, or by a schedule (schedules.py)."""
+"""Creates the tasks of jobs, which run to completion. A run starts on each update or on a schedule (manager/loops/schedules.py)."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from manager.store.base import Change, ObjectChange, Put, View
 
 
 class JobLoop(TaskCreatingLoop):
-    """Keys are service ids; "nodes" looks at all global jobs."""
+    """Keys are service IDs, and "nodes" for all global jobs."""
 
     name = "jobs"
     serial = True
@@ -56,7 +56,7 @@ class JobLoop(TaskCreatingLoop):
             return
         known, present = {run.number for run in list_runs(service)}, {run.number: run for run in active_runs(service)}
         of_runs: dict[int, list[Task]] = {number: [] for number in present}
-        clear = True  # of runs that ended before all their tasks did
+        clear = True  # False while a task of a finished run is still stopping
         for task in view.find(Task, "service", service.id):
             number = task.job_iteration.index if task.job_iteration else -1
             if number not in known or (service.stopped and not task.status.state.terminal):

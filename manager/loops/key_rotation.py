@@ -1,9 +1,10 @@
-"""Takes a change of the cluster's key through its steps: former managers know the present one.
+"""Rotates the cluster encryption key, which is necessary because former managers know the current one.
 
-1. The manager that was asked made the new key; the store has its digest alone. Managers renew their certificates until one gives them
-   the key too, and their nodes keep it.
-2. When all of them that are not down have it, everything is sealed by it, piece by piece: managers open by both.
-3. The new key is the cluster's. A manager that was down gets it in the same way, and what it sealed meanwhile is sealed anew.
+1. The manager that received the request generates the new key, and the store records only its digest. The other managers renew
+   their certificates until a renewal delivers the key, which their nodes persist.
+2. Once every manager that is not down has the key, all data is re-encrypted in batches. Managers can decrypt with either key.
+3. The new key becomes the cluster key. A manager that was down obtains it in the same way, and anything it encrypted in the
+   meantime is re-encrypted.
 """
 
 from __future__ import annotations
@@ -37,9 +38,9 @@ from manager.state.vault import Vault
 from manager.store.base import Change, ObjectChange, Put, View
 
 QUEUE_KEY = "cluster key"
-BATCH_SIZE = 100  # objects that are sealed anew at once
-KEY_POLL_INTERVAL = timedelta(seconds=1)  # this manager's node has the key, and hands it on
-FINAL_SWEEP_DELAY = timedelta(minutes=1)  # by then there is nothing more that was being sealed by the old key meanwhile
+BATCH_SIZE = 100  # objects re-encrypted per commit
+KEY_POLL_INTERVAL = timedelta(seconds=1)  # until the local node passes the new key to this manager
+FINAL_SWEEP_DELAY = timedelta(minutes=1)  # by then, in-flight writes with the old key have finished
 
 
 class KeyRotationLoop:
@@ -74,14 +75,14 @@ class KeyRotationLoop:
 
 
 def _manager_key_state(node: Any) -> Any:
-    """What decides whether a manager is waited for; None for all else."""
+    """Return the fields that determine whether rotation waits for a manager, or None for any other object."""
     if not isinstance(node, Node) or removal.effective_role(node) != "manager":
         return None
     return node.description.known_keys, node.status.state
 
 
 def _reencrypt_objects(view: View, vault: Vault, key: bytes) -> Iterator[Put]:
-    """What was not sealed by `key` yet. Unsealed data stays in memory."""
+    """Re-encrypt every object that is not yet encrypted with `key`. Plaintext stays in memory."""
     for secret in view.all(Secret):
         sealed = vault.reseal(secret.id, secret.spec.data, key)
         if sealed != secret.spec.data:
@@ -115,7 +116,7 @@ def _reencrypt_objects(view: View, vault: Vault, key: bytes) -> Iterator[Put]:
 
 
 def _reencrypt_cluster(cluster: Cluster, vault: Vault, key: bytes) -> Cluster:
-    """The cluster with its own secrets sealed by `key`."""
+    """Return the cluster with its own secrets encrypted with `key`."""
     rotation = cluster.root_rotation
     secrets = {
         role: vault.reseal(tokens.join_secret_seal_id(role), getattr(cluster.join_secrets, role), key)

@@ -1,6 +1,7 @@
-"""What stacks have left behind: networks, secrets and configs go as soon as nothing uses them, a stack with its last service.
+"""Deletes a stack's leftover networks, secrets and configs once they are unused, and the stack itself with its last service.
 
-A Volume is a wish that volumes of its name go from all nodes. It ends when all have said so, or when a service wants the name again.
+A Volume object is a request to remove the volumes of that name from all nodes. It is deleted when every node has confirmed the
+removal, or when a service uses the name again.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from manager.validation.use import is_file_needed, is_network_unused
 
 
 class StackGarbageCollector:
-    """Keys are "objects", for all that waits to go, and "stack:<name>"."""
+    """Keys are "objects", for everything pending deletion, and "stack:<name>"."""
 
     name = "leaving"
     serial = False
@@ -53,7 +54,7 @@ class StackGarbageCollector:
             if view.find(Service, "stack", stack):
                 return []
             found = view.find(Stack, "name", stack.lower())
-            return [Delete(known) for known in found if known.revisions]  # else it waits for its repository
+            return [Delete(known) for known in found if known.revisions]  # no revisions: awaiting its first GitOps sync
         networks = [n for n in view.find(Network, "pending_delete", "true") if is_network_unused(view, n)]
         secrets = [s for s in view.find(Secret, "pending_delete", "true") if not is_file_needed(view, "secret", s.id)]
         configs = [c for c in view.find(Config, "pending_delete", "true") if not is_file_needed(view, "config", c.id)]
@@ -62,7 +63,7 @@ class StackGarbageCollector:
 
 
 def _relevant_node_fields(node: Node) -> object:
-    """What may let something go."""
+    """Return the node fields whose change may allow a deletion."""
     return node.guests, node.description.removed_volumes
 
 

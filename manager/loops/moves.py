@@ -1,10 +1,13 @@
-"""A volume's way to its next home, step by step: pure functions from a home to the next one.
+"""Implements the planned move of a volume to a new primary, as pure transitions on its placement.
 
-A copy comes to the next home (`moving`); once it is there, no task uses the volume any more (`closed`); once the present home has handed
-over the rest, the next one has its place. Each step is in the store, so a move goes on or back whatever is interrupted.
+1. The volume is replicated to the target node (`moving`).
+2. Cutover: once that replica is recent, all tasks that use the volume stop (`closed`).
+3. The primary sends the remaining data, and the target is promoted.
 
-Volumes that tasks mount together are a party (manager/state/homes.py), whose members take each step in one commit. Where they are on
-several nodes all the same, as after copies took their places, they come together again.
+Every step is recorded in the store, so an interrupted move either resumes or is aborted.
+
+Volumes that tasks mount together are colocated (manager/state/homes.py) and take each step in the same commit. If they end up on
+different nodes, for example after a failover, they are moved back together.
 """
 
 from __future__ import annotations
@@ -24,17 +27,15 @@ from manager.state.members import find_unhealthy_peer
 from manager.state.slots import should_run
 from manager.store.base import View
 
-MAX_REPLICA_AGE = timedelta(minutes=3)  # a copy that is not older is soon brought up to date
-CATCH_UP_TIMEOUT = timedelta(
-    minutes=10
-)  # until the volume is closed though its copy is older, or seems so by the nodes' clocks
-CUTOVER_TIMEOUT = timedelta(minutes=5)  # within which the rest has to arrive
-DISRUPTION_POLL_INTERVAL = timedelta(seconds=5)  # until it is looked again whether others of the service are up
-MOVE_RETRY_DELAY = timedelta(minutes=30)  # until a move that nobody asked for is tried again
+MAX_REPLICA_AGE = timedelta(minutes=3)  # a replica this recent catches up quickly
+CATCH_UP_TIMEOUT = timedelta(minutes=10)  # then cut over even if the replica is stale, or seems so from clock skew
+CUTOVER_TIMEOUT = timedelta(minutes=5)  # for the remaining data to arrive
+DISRUPTION_POLL_INTERVAL = timedelta(seconds=5)  # while waiting for the service's other tasks to be up
+MOVE_RETRY_DELAY = timedelta(minutes=30)  # before an aborted automatic move is retried
 
 
 def choose_move_target(view: View, party: Sequence[VolumeHome]) -> str:
-    """The id of the node to which those of the party are to move that do not yet; "" where they stay."""
+    """Return the ID of the node to which a group of colocated volumes should move, or "" if they stay."""
     if any(_is_backing_off(view, home) for home in party):
         return ""
     if to := next((home.moving for home in party if home.moving), ""):
@@ -47,7 +48,7 @@ def choose_move_target(view: View, party: Sequence[VolumeHome]) -> str:
 def find_blockers(view: View, party: Sequence[VolumeHome], target_id: str) -> list[VolumeHome]:
     """Return volumes that keep a move to this node from advancing, at most one for each reason.
 
-    The result is the same for all colocated volumes, so `moved` does not have to scan the group for each of them.
+    The result is the same for all colocated volumes, so `advance_move` does not have to scan the group for each of them.
     """
     along = [
         one
@@ -63,7 +64,7 @@ def find_blockers(view: View, party: Sequence[VolumeHome], target_id: str) -> li
 
 
 def advance_move(view: View, home: VolumeHome, blockers: Sequence[VolumeHome], to: str) -> VolumeHome:
-    """Return the volume after the next step of its move, if one is due. `to` is the result of `goal`."""
+    """Return the placement after the next step of its move, if one is due. `to` is the result of `choose_move_target`."""
     if not home.moving:
         goes = (
             to not in ("", home.node_id)
@@ -89,12 +90,12 @@ def advance_move(view: View, home: VolumeHome, blockers: Sequence[VolumeHome], t
 
 
 def request_move(view: View, home: VolumeHome, node_id: str) -> VolumeHome:
-    """A user wants the volume to be on the node: the way to another one ends, and so does that to this one where it is the home."""
+    """Start a user-requested move, replacing any move in progress. Requesting the current primary cancels the move."""
     return replace(home, moving=node_id if node_id != home.node_id else "", closed=False, since=view.now, note="")
 
 
 def promote_replica(home: VolumeHome, node_id: str) -> VolumeHome:
-    """The node is the home now."""
+    """Return the placement with `node_id` as its primary, in a new epoch."""
     copies = [id for id in home.copies if id != node_id]
     return replace(home, node_id=node_id, number=home.number + 1, copies=copies, moving="", closed=False, note="")
 
@@ -106,7 +107,7 @@ def abort_move(view: View, home: VolumeHome, why: str) -> VolumeHome:
 
 
 def next_move_check(view: View, home: VolumeHome) -> datetime | None:
-    """When to look at the home again, whatever happens until then."""
+    """Return when the move must be reconciled again even if nothing changes."""
     if home.moving and not home.closed and has_current_replica(home, home.moving) and is_disruption_blocked(view, home):
         return view.now + DISRUPTION_POLL_INTERVAL
     if home.moving:
@@ -115,7 +116,7 @@ def next_move_check(view: View, home: VolumeHome) -> datetime | None:
 
 
 def must_evacuate(view: View, home: VolumeHome) -> bool:
-    """Whether the services that use the volume cannot run where it is, and the node is there to give it away."""
+    """Return whether the volume's services cannot run on its primary, and that node is able to hand the volume over."""
     node = view.get(Node, home.node_id)
     if (
         node is None
@@ -130,13 +131,13 @@ def must_evacuate(view: View, home: VolumeHome) -> bool:
 
 
 def _is_primary_available(view: View, home: VolumeHome) -> bool:
-    """Whether its node is there, and knows how to give volumes away."""
+    """Return whether the primary is ready and its release supports moving volumes."""
     node = view.get(Node, home.node_id)
     return node is not None and node.status.state == "ready" and VOLUME_PLACEMENTS in node.description.task_fields
 
 
 def _is_backing_off(view: View, home: VolumeHome) -> bool:
-    """Whether a move of it was given up lately."""
+    """Return whether a move of this volume was aborted recently."""
     return bool(home.note) and not home.moving and view.now < home.since + MOVE_RETRY_DELAY
 
 
@@ -152,7 +153,7 @@ def _is_handed_over(home: VolumeHome) -> bool:
 
 
 def is_disruption_blocked(view: View, home: VolumeHome) -> bool:
-    """Whether tasks with the volume must not end now, because others of their service are not up."""
+    """Return whether the volume's tasks must keep running because other tasks of their one-by-one service are not up."""
     tasks = [
         task
         for task in view.find(Task, "node", home.node_id)

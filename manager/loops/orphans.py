@@ -1,7 +1,7 @@
-"""Orphans: tasks of which nothing will be heard any more end as ORPHANED, so that what they held is free.
+"""Marks tasks as ORPHANED when their node was removed or has been down for a day, which frees their resources.
 
-Those are the tasks of a node that was removed, and of one that has been down for a day. Until then a task on a node that is
-down keeps its last state: it probably runs. A node that comes back stops the containers of its orphans.
+Until then, a task on a down node keeps its last state, because it is probably still running. A node that returns stops the
+containers of its orphaned tasks.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ ORPHAN_TIMEOUT = timedelta(hours=24)
 
 
 class OrphanLoop:
-    """Keys are node ids."""
+    """Keys are node IDs."""
 
     name = "orphans"
     serial = False

@@ -1,7 +1,7 @@
-"""The reaper: deletes the records of tasks that nobody needs, and past templates that no task runs any more.
+"""Deletes task records that are no longer needed, and past templates that no task uses.
 
-A record goes when its task is to be removed and has stopped, or when its slot's history is over the cluster's limit. A service
-with very many tasks is removed in parts.
+A task is deleted when it is marked for removal and has stopped, or when its slot's history exceeds the retention limit. A service
+with many tasks is removed in batches.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from manager.state.specs import prune_past_templates, task_spec
 from manager.store.base import Change, Delete, ObjectChange, Put, View
 from manager.store.indices import slot_key
 
-REMOVAL_BATCH_SIZE = 500  # tasks of a removed service in one commit, each with its spec
-DEFAULT_HISTORY_LIMIT = 5  # tasks kept for each slot where the cluster does not say
+REMOVAL_BATCH_SIZE = 500  # tasks of a removed service per commit, each carrying its spec
+DEFAULT_HISTORY_LIMIT = 5  # tasks kept per slot
 
 
 class TaskReaper:
@@ -63,7 +63,10 @@ class TaskReaper:
 
 
 def service_removal_changes(view: View, service: Service) -> list[Change]:
-    """The service goes with its last tasks, which keep their specs until their workers have ended them."""
+    """Return the next batch of changes that remove a service, which is deleted together with its last tasks.
+
+    Each task gets its own copy of the spec, which it needs until its worker has stopped it.
+    """
     tasks = [task for task in view.find(Task, "service", service.id) if task.desired_state != TaskState.REMOVE]
     last = len(tasks) <= REMOVAL_BATCH_SIZE
     leaving = (remove_task(replace(task, spec=task_spec(view, task))) for task in tasks[:REMOVAL_BATCH_SIZE])
@@ -87,7 +90,10 @@ def _reap_slot(view: View, slot: str) -> Iterator[Change]:
 
 
 def _excess_history(view: View, tasks: list[Task]) -> list[Task]:
-    """Ended tasks over the limit, oldest first. The newest stays: it tells whether the slot is done."""
+    """Return the finished tasks that exceed the limit, oldest first.
+
+    The newest task is kept, because it shows whether the slot is done.
+    """
     dead = [
         task
         for task in tasks[:-1]

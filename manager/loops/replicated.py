@@ -1,4 +1,4 @@
-"""Replicated services: as many filled slots as replicas are wanted. Replacing what fails is the restart loop's work."""
+"""Scales each replicated service to its desired number of slots. The restart loop replaces failed tasks."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ Slots = dict[int, list[Task]]
 
 
 class ReplicatedServiceLoop:
-    """Keys are service ids."""
+    """Keys are service IDs."""
 
     name = "replicated"
     serial = False
@@ -75,7 +75,7 @@ class ReplicatedServiceLoop:
         return [*map(remove_task, islice(tasks, MAX_TASKS_PER_RECONCILE))]
 
     def _is_converged(self, view: View, service: Service, wanted: int) -> bool:
-        """Whether neither too many nor too few slots are filled or done; a look at the ended ones only."""
+        """Return whether exactly `wanted` slots are filled or finished. Reads only the slots that have no live task."""
         slots = self._slot_index.for_service(service.id)
         ended = group_by_slot(t for slot in slots.vacant_slots for t in view.find(Task, "slot", f"{service.id}.{slot}"))
         return slots.filled + sum(is_slot_finished(service, tasks) for tasks in ended.values()) == wanted
@@ -98,12 +98,14 @@ class ReplicatedServiceLoop:
 
 
 def _has_stopping_task(view: View, tasks: Iterable[Task]) -> bool:
-    """Whether one of the slot's former tasks still stops."""
+    """Return whether a previous task of the slot is still stopping."""
     return not all(is_task_stopped(view, task) for task in tasks)
 
 
 def _surplus_slots(service: Service, filled: Slots, done: Slots, wanted: int) -> list[int]:
-    """Finished slots first, then those not running, then on the busiest nodes, highest slot first."""
+    """Return the slots to scale down: finished ones first, then those not running, then those on the busiest nodes, highest
+    number first.
+    """
     finished_first = sorted(done, reverse=True)[: max(len(filled) + len(done) - wanted, 0)]
     ranked = _rank_slots(filled)
     if requires_approval(service):  # keep one slot with the approved version
@@ -117,7 +119,7 @@ def _has_approved_version(service: Service, tasks: list[Task]) -> bool:
 
 
 def _rank_slots(slots: Slots) -> list[int]:
-    """Slots, the ones to keep first. A slot counts as the nth of its service on its node."""
+    """Sort slots by priority to keep them: running ones first, then by how many of the service's slots precede them on the same node."""
     on_node: Counter[str] = Counter()
     worth = {}
     for slot in sorted(slots, key=lambda slot: (not _has_running_task(slots[slot]), slot)):
@@ -132,7 +134,7 @@ def _has_running_task(tasks: list[Task]) -> bool:
 
 
 class SlotCounts:
-    """Of one service: slots by their tasks. `ended`: those whose tasks all ended, or were told to."""
+    """Counts one service's tasks per slot. `vacant_slots` holds the slots whose tasks have all exited or been asked to stop."""
 
     def __init__(self) -> None:
         self._tasks: Counter[int] = Counter()
@@ -159,9 +161,9 @@ class SlotCounts:
 
 
 class SlotIndex:
-    """How many slots of each service are filled, so that one task's end need not bring a look at all tasks of its service.
+    """Tracks the filled slots of each service, so that one task's exit does not require a scan of all the service's tasks.
 
-    Kept by events, begun anew from a view; never a source of truth.
+    This is a cache, built from a view and updated by events.
     """
 
     def __init__(self, tasks: Iterable[Task] = ()) -> None:

@@ -1,7 +1,8 @@
-"""Restart: a task that ended, or whose node is lost or drained, makes room for a successor in its slot.
+"""Replaces a task that has exited, or whose node is lost or drained, with a successor in the same slot.
 
-The successor is wanted READY, so that it prepares; it is let run once its predecessors stopped and the delay (pauses.py) is over.
-Where the predecessor ended before it was let run, preparing is what fails: the successor gets no node before that either.
+The successor has desired state READY, so that it can prepare. It starts once its predecessors have stopped and the restart delay
+(manager/loops/pauses.py) has expired. If the predecessor failed during preparation, the successor is not even scheduled until
+then.
 """
 
 from __future__ import annotations
@@ -40,8 +41,9 @@ from manager.store.indices import slot_key
 
 
 class RestartLoop(TaskCreatingLoop):
-    """Keys are "slot:<slot key>", "node:<id>", "service:<id>" of one whose tasks need not wait any more, and "turn:<id>" of one where the
-    next replica may leave its drained node."""
+    """Keys are "slot:<slot key>", "node:<id>", "service:<id>" (its tasks were unblocked) and "turn:<service id>" (its next task
+    may leave a drained node).
+    """
 
     name = "restart"
     serial = False
@@ -102,7 +104,10 @@ class RestartLoop(TaskCreatingLoop):
 
 
 def _successor_version(service: Service, task: Task) -> Version | None:
-    """As long as a new version waits, or is tried elsewhere, the one before it serves on; None: the present one."""
+    """Return the successor's spec version, or None for the current one.
+
+    The previous version keeps serving while the new one waits for dependencies or is in its canary phase.
+    """
     if is_job(service) or task.spec_version == service.spec_version:
         return None
     if service.trial:
@@ -111,13 +116,13 @@ def _successor_version(service: Service, task: Task) -> Version | None:
 
 
 def _active_run(service: Service, task: Task) -> JobRun | None:
-    """The run that the task belongs to, if it goes on."""
+    """Return the job run that the task belongs to, if that run is still in progress."""
     number = task.job_iteration.index if task.job_iteration else None
     return next((run for run in active_runs(service) if run.number == number), None)
 
 
 def _inherit_restart_history(service: Service, task: Task, successor: Task) -> Task:
-    """What the successor of a task that ended by itself has to know of those before it. A new spec is a new beginning."""
+    """Carry the restart history of a task that exited over to its successor. A new spec version resets the history."""
     if task.spec_version != successor.spec_version:
         return successor
     limited = bool(restart_policy(service).max_attempts)
@@ -128,7 +133,7 @@ def _inherit_restart_history(service: Service, task: Task, successor: Task) -> T
 
 
 def _is_new_unheld_task(change: ObjectChange) -> bool:
-    """A new task that waits for no predecessor and has no node yet: there is nothing to decide."""
+    """Return whether the change creates an unscheduled task that is not held, which this loop can ignore."""
     task = change.after
     return change.before is None and isinstance(task, Task) and not task.node_id and not is_held(task)
 
@@ -146,14 +151,14 @@ def _needs_replacement(view: View, service: Service, task: Task) -> bool:
 
 
 def _start_when_due(view: View, service: Service, tasks: list[Task], task: Task) -> Iterator[Change | Requeue]:
-    """Let a held task run once every predecessor that has to go is gone, and the delay since its birth is over."""
+    """Start a held task once its predecessors have stopped and the delay since its creation has expired."""
     if awaits_dependencies(service) and task.spec_version == service.spec_version:
         return
     leaving = [other for other in tasks if not should_run(other) and other.created_at <= task.created_at]
     if not all(is_task_stopped(view, other) for other in leaving):
         return
     if not task.tries and leaving and _exited_unprompted(leaving[-1], task):
-        task = replace(task, tries=1)  # made by a release that did not count
+        task = replace(task, tries=1)  # created by an older release that did not count restarts
     if at := restart_due_at(service, task, view.now):
         yield Requeue(f"slot:{slot_key(task)}", at)
     else:
@@ -161,7 +166,7 @@ def _start_when_due(view: View, service: Service, tasks: list[Task], task: Task)
 
 
 def _tasks_awaiting_eviction(view: View, service_id: str) -> Iterator[Task]:
-    """Tasks that may have waited there until others were up."""
+    """Yield the live tasks of a one-by-one service on drained or lost nodes, which may be waiting for other tasks to be up."""
     service = view.get(Service, service_id)
     if service is not None and service.spec.one_by_one:
         tasks = view.find(Task, "service", service_id)
@@ -173,7 +178,7 @@ def _tasks_awaiting_eviction(view: View, service_id: str) -> Iterator[Task]:
 
 
 def _was_unblocked(change: ObjectChange) -> bool:
-    """Whether the service's tasks waited for others until now."""
+    """Return whether the service stopped waiting for its dependencies or is no longer one-by-one."""
     before, after = change.before, change.after
     if not isinstance(before, Service) or not isinstance(after, Service):
         return False
@@ -183,7 +188,7 @@ def _was_unblocked(change: ObjectChange) -> bool:
 
 
 def _exited_unprompted(predecessor: Task, task: Task) -> bool:
-    """Not stopped by the cluster, and not replaced by an update."""
+    """Return whether the predecessor exited without being stopped by the cluster or replaced by an update."""
     return predecessor.status.state in EXITED_STATES and predecessor.spec_version == task.spec_version
 
 

@@ -1,5 +1,8 @@
-"""Notes when a manager becomes a worker: certificates from before that are no manager's any more (manager/ca/guard.py), and
-the keys of grants change, which it knew."""
+"""Records the promotion and demotion of managers.
+
+After a demotion, certificates issued earlier no longer grant manager access (manager/ca/guard.py), and the grant keys, which the
+node knew, are rotated.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from manager.store.base import Change, ObjectChange, Put, View
 
 
 class RoleChangeLoop:
-    """The one writer of `Node.manages` and `Node.demoted_at`, but for their beginning."""
+    """This loop is the only writer of `Node.manages` and `Node.demoted_at` after a node is created."""
 
     name = "roles"
     serial = False

@@ -1,4 +1,7 @@
-"""How far a rolling update is: which slots are still old, which are on their way, settled or failed. Derived, never stored."""
+"""Derives the progress of a rolling update from its tasks: which slots are outdated, in progress, updated or failed.
+
+Nothing here is stored.
+"""
 
 from __future__ import annotations
 
@@ -28,14 +31,18 @@ from manager.state.specs import is_version_outdated
 from manager.state.trials import requires_approval
 from manager.store.base import View
 
-# After which a task that no node takes holds no place in the batch, unless an old one serves on.
+# After this time an unschedulable task no longer counts toward the batch. If an old task is still serving, the monitor period
+# applies if it is longer.
 UNSCHEDULABLE_TIMEOUT = timedelta(seconds=1)
-MAX_START_FIRST_ATTEMPTS = 3  # new tasks that may fail beside an old one that serves on, before it goes
+MAX_START_FIRST_ATTEMPTS = 3  # failures before the old task is stopped first instead
 
 
 class SlotProgress(msgspec.Struct, frozen=True):
-    """`old`, `new`: live tasks by version; `recent`: tasks of the present version born in this update, oldest first.
-    `homeless_since`: when nothing was left to wait for, and still no node took the new task."""
+    """Holds one slot's state during an update.
+
+    `old` and `new` are its live tasks by version. `recent` holds the current-version tasks created during this update, oldest
+    first. `homeless_since` is when the new task became unschedulable with no stopping task left to wait for.
+    """
 
     number: int
     old: list[Task]
@@ -46,7 +53,7 @@ class SlotProgress(msgspec.Struct, frozen=True):
 
     @property
     def is_assigned(self) -> bool:
-        """Whether an old task has a node: without one it serves nobody, and may give way at any time."""
+        """Whether an old task is assigned to a node. If not, it serves no traffic and can be replaced at any time."""
         return any(task.status.state.order >= TaskState.ASSIGNED.order for task in self.old)
 
     @property
@@ -55,12 +62,12 @@ class SlotProgress(msgspec.Struct, frozen=True):
 
     @property
     def serving_task(self) -> Task:
-        """The old task that serves on while its successor starts."""
+        """The old task that keeps serving while its successor starts."""
         return next(filter(_is_running, reversed(self.old)), self.old[-1])
 
     @property
     def failure_count(self) -> int:
-        """New tasks that have failed in a row."""
+        """The number of consecutive failures of new tasks."""
         return self.failures[-1].tries + 1 if self.failures else 0
 
     @property
@@ -69,12 +76,12 @@ class SlotProgress(msgspec.Struct, frozen=True):
 
     @property
     def done_at(self) -> datetime | None:
-        """When this update's attempt on the slot ended, well or not; None before that."""
+        """When the update of this slot succeeded or last failed, or None while it is in progress."""
         return self.failures[-1].status.timestamp if self.failures else self.settled_at
 
 
 class Rollout:
-    """One look at one service's update."""
+    """A snapshot of one service's update progress."""
 
     def __init__(self, view: View, service: Service, config: UpdateConfig) -> None:
         self.config = config
@@ -94,13 +101,16 @@ class Rollout:
 
     @cached_property
     def outdated_slots(self) -> list[SlotProgress]:
-        """Slots that may get their new task now, those first whose old one does not run."""
+        """The slots that are eligible for a new task, starting with those whose old task is not running."""
         found = [slot for slot in self.slots if slot.old and not slot.new]
         found.sort(key=lambda slot: (any(map(_is_running, slot.old)), slot.number))
         return found if self._canary_state is None else self._select_canary_slots(found)
 
     def _select_canary_slots(self, waiting: list[SlotProgress]) -> list[SlotProgress]:
-        """Of these, the ones of the canary. Slots that were of another one before it are among them: nobody approved what they have."""
+        """Select the canary slots from `waiting`.
+
+        Slots of an earlier canary are always included, because their version was never approved.
+        """
         size = self._canary.tasks
         if requires_approval(self._service):
             size = min(size, len(self.slots) - 1)  # one slot keeps the approved version
@@ -109,7 +119,7 @@ class Rollout:
         return [*filter(self._is_canary_slot, waiting), *islice(others, free)]
 
     def _node_allows_new_version(self, slot: SlotProgress) -> bool:
-        """Of a global service, whether the slot's node may have the new version too."""
+        """Return whether the slot's node satisfies the new version's constraints. Always true for replicated services."""
         node = None if slot.number else self._view.get(Node, slot.old[-1].node_id)
         return node is None or node_allows(node, self._service.spec.task_template)
 
@@ -121,23 +131,23 @@ class Rollout:
 
     @property
     def in_progress_slots(self) -> list[SlotProgress]:
-        """Slots whose new task has neither settled nor failed, and may still do so."""
+        """The slots whose new task has neither settled nor failed, and is not unschedulable."""
         pending = (slot for slot in self.slots if slot.new and slot.recent and slot.done_at is None)
         return [slot for slot in pending if not self._is_unschedulable(slot)]
 
     @cached_property
     def unschedulable_slots(self) -> list[SlotProgress]:
-        """Slots whose new task no node takes."""
+        """The slots whose new task fits on no node."""
         return [slot for slot in self.slots if self._is_unschedulable(slot)]
 
     @property
     def failing_slots(self) -> list[SlotProgress]:
-        """Slots whose new task failed, and none runs after it."""
+        """The slots whose new task failed and has no running successor."""
         return [slot for slot in self.slots if slot.has_failed and not any(map(_is_running, slot.new))]
 
     @property
     def failure_summary(self) -> str:
-        """What is not as it should be, to follow on a sentence."""
+        """A suffix for the status message that lists unschedulable and failed tasks."""
         text = ""
         if homeless := self.unschedulable_slots:
             text += f"; tasks that no node takes: {len(homeless)}: {homeless[0].new[-1].status.err}"
@@ -147,19 +157,19 @@ class Rollout:
 
     @property
     def blocked_slots(self) -> list[SlotProgress]:
-        """Of these, the ones whose old task serves on, and may be what is in the way."""
+        """The unschedulable slots whose old task is still running and may hold the resources that the new one needs."""
         return [slot for slot in self.unschedulable_slots if slot.old]
 
     @property
     def next_scheduling_deadline(self) -> datetime | None:
-        """When the next new task counts as one that no node takes."""
+        """When the next pending task will be considered unschedulable."""
         return min(filter(None, map(self._scheduling_deadline, self.slots)), default=None)
 
     def _is_unschedulable(self, slot: SlotProgress) -> bool:
         return slot.homeless_since is not None and self._scheduling_deadline(slot) is None
 
     def _scheduling_deadline(self, slot: SlotProgress) -> datetime | None:
-        """None where it is already, or will not be."""
+        """Return when the slot will be considered unschedulable, or None if it already is or is not waiting for a node."""
         patience = (
             max(UNSCHEDULABLE_TIMEOUT, timedelta_from_ns(self.config.monitor)) if slot.old else UNSCHEDULABLE_TIMEOUT
         )
@@ -167,20 +177,20 @@ class Rollout:
 
     @property
     def newly_healthy_tasks(self) -> list[Task]:
-        """New tasks that run and are healthy, which this update has not yet taken note of."""
+        """The new tasks that are running and healthy but have no `settled_at` yet."""
         tasks = (task for slot in self.slots for task in slot.new if task in slot.recent)
         return [task for task in tasks if task.settled_at is None and self._is_serving(task)]
 
     @property
     def regressed_tasks(self) -> list[Task]:
-        """Tasks of the canary that are to settle anew: they ran well, and do not any more, or a manager's clock was wrong."""
+        """The canary tasks whose `settled_at` must be reset, because they became unhealthy or a manager's clock was ahead."""
         future = self._view.now + MAX_CLOCK_SKEW
         known = ((task, task.settled_at) for slot in self.canary_slots for task in slot.new if _is_running(task))
         return [task for task, at in known if at and (at > future or not self._is_serving(task))]
 
     @property
     def replaced_slots(self) -> list[SlotProgress]:
-        """Slots whose new task runs beside the old one, which can go, or has done its work."""
+        """The slots whose old task can be stopped, because the new one is serving or has completed."""
         return [
             slot
             for slot in self.slots
@@ -189,7 +199,7 @@ class Rollout:
 
     @property
     def superseded_tasks(self) -> list[Task]:
-        """Beside a canary: tasks in whose slots the version before runs, too. An update that another one cut short left them."""
+        """The tasks left by an interrupted update in non-canary slots in which the stable version is also serving."""
         others = (
             slot.old
             for slot in self.slots
@@ -203,7 +213,6 @@ class Rollout:
 
     @property
     def has_old_tasks(self) -> bool:
-        """Whether any task is still old."""
         return any(slot.old for slot in self.slots)
 
     @property
@@ -212,12 +221,11 @@ class Rollout:
 
     @cached_property
     def canary_slots(self) -> list[SlotProgress]:
-        """Slots of the canary."""
         return [slot for slot in self.slots if self._canary_state and self._is_canary_slot(slot)]
 
     @property
     def canary_healthy_since(self) -> datetime | None:
-        """Since when all of the canary runs, or has done its work; None where some of it does not."""
+        """Since when all canary tasks have been running or complete, or None if any is not."""
         moments = [self._slot_healthy_since(slot) for slot in self.canary_slots]
         known = [*filter(None, moments)]
         return max(known) if known and len(known) == len(moments) else None
@@ -228,13 +236,16 @@ class Rollout:
 
     @property
     def monitor_deadline(self) -> datetime | None:
-        """When the last of what was replaced so far has been watched for long enough; None where all of it was."""
+        """When the monitor period of the tasks replaced so far expires, or None if it has expired."""
         monitor = timedelta_from_ns(self.config.monitor)
         done = (slot.done_at for slot in self.slots if slot.done_at)
         return max(filter(None, (pending_deadline(at, monitor, self._view.now) for at in done)), default=None)
 
     def failure_over_threshold(self) -> Task | None:
-        """The task whose failure was one too many. One that finds no node while the old one runs has failed too."""
+        """Return the latest failed task if `max_failure_ratio` is exceeded.
+
+        An unschedulable task counts as failed while the old one is running.
+        """
         failed = [slot.failures[-1] for slot in self.slots if slot.has_failed]
         failed += [slot.new[-1] for slot in self.blocked_slots if not slot.has_failed]
         too_many = len(failed) > self.config.max_failure_ratio * len(self.slots)
@@ -259,7 +270,10 @@ class Rollout:
         return max(new[-1].created_at, self._last_stopped_at) if self._last_stopped_at else None
 
     def _was_evicted(self, task: Task, recent: list[Task]) -> bool:
-        """A canary that was replaced before it ended, as when its node was lost: how it ended says nothing of its version."""
+        """Return whether a canary task was replaced before it exited, for example after node loss.
+
+        Its exit then does not reflect on its version.
+        """
         if self._canary_state is None or should_run(task):
             return False
         later = (other for other in recent if other.created_at > task.created_at)
@@ -267,7 +281,7 @@ class Rollout:
         return successor is not None and not successor.tries
 
     def _has_task_failed(self, task: Task) -> bool:
-        """It ended by itself or became unhealthy, before it settled or while it was still watched."""
+        """Return whether the task exited or became unhealthy before it settled, within the monitor period, or during the canary phase."""
         sick = _is_unhealthy(task) and not self._is_serving(task)
         if not sick and (task.status.state not in EXITED_STATES or self._is_done(task)):
             return False
@@ -279,7 +293,10 @@ class Rollout:
         )
 
     def _is_serving(self, task: Task) -> bool:
-        """Healthy, or as healthy as it gets: without a canary, nor an update_config that says what to do then, an update goes on."""
+        """Return whether the task is running and healthy enough for the update to proceed.
+
+        An unhealthy task qualifies if there is no canary, and either no `update_config` or a failure action of "continue".
+        """
         gate = self._service.spec.update_config
         tolerant = self._canary_state is None and (gate is None or self.config.failure_action == "continue")
         return _is_running(task) and (task.status.healthy or (tolerant and _is_unhealthy(task)))
@@ -298,7 +315,7 @@ class Rollout:
 
 
 def _last_stop_time(view: View, tasks: Sequence[Task]) -> datetime | None:
-    """When the service's last ended task was gone; None while one still stops, which may make room for another."""
+    """Return when the service's last task stopped, or None while one is still stopping and may free resources."""
     ended = [task for task in tasks if not should_run(task)]
     if not all(is_task_stopped(view, task) for task in ended):
         return None
@@ -310,5 +327,5 @@ def _is_running(task: Task) -> bool:
 
 
 def _is_unhealthy(task: Task) -> bool:
-    """It runs on although its health check fails."""
+    """Return whether the task is still running although its health check fails."""
     return _is_running(task) and UNHEALTHY_ERROR in task.status.err

@@ -1,7 +1,8 @@
-"""Takes a change of the cluster's root through its steps, as the nodes follow. What a step is says manager/ca/rotation.py.
+"""Advances a root CA rotation as the nodes catch up. The phases are defined in manager/ca/rotation.py.
 
-A node that is down may miss the first step where the old root signed the new one: that leads it there when it comes back. The
-last step waits for every node, or for its removal: whoever had no certificate by the new root would be shut out.
+A node that is down may skip the first phase if the old root cross-signed the new one, because it can then verify the new root
+when it returns. The last phase waits until every node has renewed or been removed, because a node without a certificate from the
+new root would be locked out.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Scheduling: PENDING → ASSIGNED. How nodes are judged and chosen is in manager/scheduler.
+"""Assigns tasks to nodes (PENDING → ASSIGNED). Node filtering and ranking are in manager/scheduler.
 
-All pending tasks are looked at in one pass, those of one service and version together.
+All pending tasks are scheduled in one pass, grouped by service and spec version.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ from manager.state.specs import task_spec
 from manager.store.base import Change, ObjectChange, Put, View
 from manager.validation.releases import find_outdated_manager
 
-BATCH_SIZE = 5000  # tasks in one commit
+BATCH_SIZE = 5000  # tasks per commit
 ERROR_REFRESH_INTERVAL = timedelta(minutes=1)
 _FREE_AMOUNT_PATTERN = re.compile(r"at most \S+ free|none free")
 
 
 class Scheduler:
-    """The only key is "pending": tasks compete for the same nodes. It keeps `usage` true, which others may read."""
+    """The only key is "pending", because all tasks compete for the same nodes. This loop maintains `usage`, which other loops may read."""
 
     name = "scheduler"
     serial = True
@@ -85,12 +85,11 @@ class Scheduler:
         self._usage.discard_assumed()
         result: list[Change | Requeue] = []
         loads, ready = self._node_loads(view) if self._pending else ([], [])
-        homes: dict[str, str] = {}  # node ids by the names of volumes that got a home in this pass
-        noted = cache(
-            lambda: not find_outdated_manager(view, VOLUME_PLACEMENTS)
-        )  # else data is where nodes say that it is
+        homes: dict[str, str] = {}  # volume name → primary node chosen in this pass
+        # if not, node reports locate the data
+        noted = cache(lambda: not find_outdated_manager(view, VOLUME_PLACEMENTS))
         for tasks in _split_by_slot_volumes(view, self._pending.groups(view)):
-            ready.sort(key=attrgetter("tasks"))  # nearly sorted already: the group before is all that changed
+            ready.sort(key=attrgetter("tasks"))  # nearly sorted: only the previous group changed it
             for found in islice(
                 _schedule_group(view, loads, ready, tasks, self._failures, homes, noted), BATCH_SIZE - len(result)
             ):
@@ -102,7 +101,10 @@ class Scheduler:
         return result
 
     def _node_loads(self, view: View) -> tuple[list[NodeLoad], list[NodeLoad]]:
-        """The loads of all nodes, and of those that take tasks: a pass leaves these in another order. The same until a node changes."""
+        """Return the loads of all nodes and of the schedulable nodes.
+
+        Both lists are cached until a node changes, and a pass reorders the second.
+        """
         loads = self._usage.node_loads(view)
         if loads is not self._cached_loads[0]:
             self._cached_loads = loads, sorted(filter(is_schedulable, loads), key=lambda load: load.node.id)
@@ -110,7 +112,7 @@ class Scheduler:
 
 
 def _split_by_slot_volumes(view: View, groups: Iterable[Iterator[Task]]) -> Iterator[Iterator[Task]]:
-    """Tasks with volumes of their own are not alike."""
+    """Split groups with per-slot volumes into single tasks, because such tasks are not interchangeable."""
     for tasks in groups:
         first = next(tasks, None)
         if first is None:
@@ -129,8 +131,11 @@ def _schedule_group(
     homes: dict[str, str],
     noted: Callable[[], bool],
 ) -> Iterator[Task | VolumeHome | Requeue]:
-    """Tasks that are alike, each with its node or with the reason why it has none, where that is news. What is free on the nodes changes
-    all the time: for that alone, tasks are written only as often as STEADY says."""
+    """Schedule a group of identical tasks, and yield each one that gets a node or a new error.
+
+    Free resources change constantly, so an error that differs only in those amounts is rewritten at most once per
+    ERROR_REFRESH_INTERVAL.
+    """
     first = next(tasks, None)
     spec = task_spec(view, first) if first is not None else None
     if first is None or spec is None:
@@ -176,7 +181,10 @@ def _schedule_group(
 def _node_with_data(
     view: View, task: Task, spec: TaskSpec, ready: list[NodeLoad], troubled: frozenset[str]
 ) -> NodeLoad | None:
-    """For tasks that may begin without their data: where their slot had it, else where it is and no other task of the service."""
+    """Return the preferred node for a task that can start without its data.
+
+    That is the node that last held its slot's volume, or else one that has the volume and no other task of the service.
+    """
     name, place = previous_volume_location(view, task, spec)
     there = (
         {place}
@@ -218,7 +226,7 @@ def _assign_task(view: View, task: Task, load: NodeLoad, wanted: Reservation) ->
 
 
 def _node_changed(change: ObjectChange) -> bool:
-    """Whether the node may take other tasks than before."""
+    """Return whether the change may affect which tasks the node accepts."""
     before, after = change.before, change.after
     if not isinstance(before, Node) or not isinstance(after, Node):
         return True
@@ -226,7 +234,7 @@ def _node_changed(change: ObjectChange) -> bool:
 
 
 def _placement_changed(change: ObjectChange) -> bool:
-    """Whether tasks with the volume may go elsewhere than before."""
+    """Return whether the change may affect where tasks that use the volume can run."""
     before, after = change.before, change.after
     if not isinstance(before, VolumeHome) or not isinstance(after, VolumeHome):
         return before is not None

@@ -1,7 +1,7 @@
-"""Schedules: begins a job's runs when their time has come, notes how they ended, and forgets old ones.
+"""Starts scheduled job runs, records their results and prunes the run history.
 
-The time of the next run stands in the store, so a run is neither doubled nor forgotten by another leader, nor by one whose clock differs.
-Of the runs that were missed while no manager was there, the last one begins.
+The next run time is kept in the store, so a new leader neither repeats nor skips a run, even if its clock differs. Of the runs
+missed while there was no leader, only the latest is started.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ from manager.state.slots import lifecycle_changed, timedelta_from_ns
 from manager.state.timetable import last_scheduled_time, next_scheduled_time
 from manager.store.base import Change, ObjectChange, Put, View
 
-MAX_CLOCK_STEP_BACK = timedelta(hours=3)  # a clock that goes back by less may bring a time again: as cron, we then wait
+MAX_CLOCK_STEP_BACK = timedelta(hours=3)  # as in cron, a smaller clock step back does not repeat runs
 
 
 class CronLoop:
-    """Keys are service ids."""
+    """Keys are service IDs."""
 
     name = "schedules"
     serial = False
@@ -65,7 +65,7 @@ class CronLoop:
 
 
 def _record_run_results(view: View, service: Service) -> Service:
-    """With the ends of its runs. One that was stopped begins with the next time in its schedule."""
+    """Return the service with the results of finished runs recorded. A run ended by stopping a scheduled service is not resumed."""
     known = [evaluate_run(view, service, run) if run.state == RUNNING else run for run in list_runs(service)]
     if service.stopped and service.spec.schedule:
         known = stop_active_runs(known, view.now, "the service was stopped")
@@ -78,7 +78,7 @@ def _start_due_run(service: Service, schedule: Schedule, now: datetime) -> Servi
         return service
     if status.next_run > now:
         far = next_scheduled_time(schedule, now + MAX_CLOCK_STEP_BACK)
-        wrong = far is not None and status.next_run > far  # the clock was ahead by a lot when this was chosen
+        wrong = far is not None and status.next_run > far  # computed while the clock was far ahead
         return _with_job_status(service, next_run=next_scheduled_time(schedule, now)) if wrong else service
     due = last_scheduled_time(schedule, status.next_run, now)
     service = _with_job_status(service, next_run=next_scheduled_time(schedule, now))

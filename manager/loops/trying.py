@@ -1,4 +1,4 @@
-"""What becomes of an update that only its canary has so far: it goes on after a quiet while, or somebody is asked."""
+"""Ends the canary phase of an update, either automatically after a quiet period or by requesting approval."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from manager.store.base import Change, Put, View
 
 
 def advance_canary(view: View, service: Service, rollout: Rollout) -> Iterator[Change | Requeue]:
-    """After a look at the canary. It may be incomplete again, where a node was lost or the service was scaled."""
+    """Yield the next step of the canary phase. The canary can become incomplete again after node loss or scaling."""
     given = service.spec.canary
     if given is None:
         yield Put(promote_canary(service, view.now))
@@ -31,7 +31,10 @@ def advance_canary(view: View, service: Service, rollout: Rollout) -> Iterator[C
 
 
 def _await_quiet_period(view: View, service: Service, rollout: Rollout, quiet: int) -> Iterator[Change | Requeue]:
-    """The while counts from the last moment at which one of the canary came up. A clock that was ahead makes it longer, never shorter."""
+    """Approve the update after the quiet period, which starts when the last canary task came up.
+
+    A clock that was ahead can only lengthen it.
+    """
     since = rollout.canary_healthy_since
     end = since + timedelta_from_ns(quiet) if since else None
     if end and end <= view.now:

@@ -1,5 +1,4 @@
-"""The order of a service's slots, where it matters which of them come and go: those with volumes of their own, and those that are to do
-so one by one."""
+"""Orders the starting and stopping of slots for one-by-one services and for services with per-slot volumes."""
 
 from __future__ import annotations
 
@@ -16,8 +15,11 @@ Slots = Mapping[int, Sequence[Task]]
 
 
 def startable_tasks(view: View, service: Service, tasks: Iterable[Task]) -> Iterator[Task]:
-    """Of new tasks, the ones that need not wait for others. Where data is already, none waits: many a database is not healthy before most
-    of its members run."""
+    """Yield the new tasks that may start now.
+
+    A task whose data already exists never waits, because many databases are not healthy until a majority of their members is
+    running.
+    """
     if not service.spec.one_by_one:
         yield from tasks
         return
@@ -29,12 +31,12 @@ def startable_tasks(view: View, service: Service, tasks: Iterable[Task]) -> Iter
 
 
 def has_ordered_slots(service: Service) -> bool:
-    """Whether the slots with the highest numbers go first."""
+    """Return whether scaling down removes the highest-numbered slots first."""
     return service.spec.one_by_one or has_per_slot_volumes(service.spec.task_template)
 
 
 def removable_slots(view: View, service: Service, slots: Slots, surplus: Collection[int]) -> list[int]:
-    """Of the surplus slots, the ones whose tasks may stop now."""
+    """Return the surplus slots whose tasks may stop now."""
     if not service.spec.one_by_one:
         return sorted(surplus, reverse=True)
     leaving = (task for tasks in slots.values() for task in tasks if task.desired_state is TaskState.REMOVE)
@@ -42,7 +44,10 @@ def removable_slots(view: View, service: Service, slots: Slots, surplus: Collect
 
 
 def replaceable_slots(view: View, service: Service, slots: Sequence[SlotProgress]) -> Sequence[SlotProgress]:
-    """Of slots whose old task an update would end, those where it may do so now: what is not up, else one, if all others are."""
+    """Return the slots whose old task an update may stop now.
+
+    For a one-by-one service, these are the slots that are not up, or else a single slot, provided that all others are up.
+    """
     if not service.spec.one_by_one:
         return slots
     weak = [slot for slot in slots if not any(map(is_running_healthy, slot.old))]
@@ -50,7 +55,7 @@ def replaceable_slots(view: View, service: Service, slots: Sequence[SlotProgress
 
 
 def can_evict(view: View, service: Service, task: Task) -> bool:
-    """Whether a task ends now that its drained node is to lose: the replicas on such nodes do so one after another."""
+    """Return whether a task on a drained node may stop now. The tasks of a one-by-one service are evicted one at a time."""
     if not service.spec.one_by_one or not is_running_healthy(task):
         return True
     tasks = (
@@ -65,7 +70,7 @@ def _awaits_eviction(view: View, service: Service, task: Task) -> bool:
 
 
 def task_came_up(change: ObjectChange) -> bool:
-    """Whether others may have waited for this task."""
+    """Return whether the task has just come up, which may unblock other tasks."""
     before, after = change.before, change.after
     return (
         isinstance(before, Task)

@@ -1,6 +1,6 @@
-"""Which NEW tasks the allocator has to look at: those that came, and again those for which something may be free now.
+"""Queues the NEW tasks for the allocator: newly created tasks, and tasks to retry because a resource was freed.
 
-Kept by events, begun anew from a view; never a source of truth.
+This is a cache, built from a view and updated by events.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from manager.store.base import View
 
 
 class AllocationQueue:
-    """At first all."""
+    """Holds the tasks that await an allocation attempt, initially all NEW tasks."""
 
     def __init__(self) -> None:
         self._tasks: dict[str, None] = {}
-        self._services: dict[str, None] = {}  # whose tasks are all to be looked at
+        self._services: dict[str, None] = {}  # IDs of services whose tasks are to be requeued
         self._requeue_all = True
 
     def __len__(self) -> int:
@@ -30,12 +30,12 @@ class AllocationQueue:
             del self._tasks[before.id]
 
     def requeue(self, service_id: str = "") -> None:
-        """Look at all tasks of a service, or at all there are, once more."""
+        """Requeue the NEW tasks of one service, or of all services."""
         self._services[service_id] = None
         self._requeue_all |= not service_id
 
     def peek(self, view: View, limit: int) -> list[Task]:
-        """So many of them at most, those first that came first."""
+        """Return up to `limit` tasks in FIFO order, without removing them."""
         if self._requeue_all:
             self._add(view.find(Task, "state", TaskState.NEW))
         else:
@@ -46,7 +46,7 @@ class AllocationQueue:
         return [task for id in islice(self._tasks, limit) if (task := view.get(Task, id))]
 
     def discard(self, task: Task) -> None:
-        """In vain, and it says why already."""
+        """Remove a task whose allocation failed and whose status already reports the error."""
         self._tasks.pop(task.id, None)
 
     def _add(self, tasks: Iterable[Task]) -> None:

@@ -1,7 +1,7 @@
-"""Rolling updates: tasks of an older spec version give way to the present one, batch by batch, gated by health.
+"""Performs rolling updates: replaces the tasks of older spec versions in batches, gated by health.
 
-Everything is derived from the tasks and `Service.update_status`, so that a new leader goes on where the old one stopped.
-A rollback is an update to the previous spec under the rollback configuration.
+Progress is derived from the tasks and `Service.update_status`, so a new leader can resume. A rollback is an update to the
+previous spec that uses the rollback configuration.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ ACTIVE_STATES = ("updating", "rollback_started")
 
 
 class Updater(TaskCreatingLoop):
-    """Keys are service ids."""
+    """Keys are service IDs."""
 
     name = "updater"
     serial = False
@@ -129,13 +129,13 @@ class Updater(TaskCreatingLoop):
         yield from (shut_down_task(task) for task in slot.old if task is not kept)
         node_id = "" if slot.number else slot.old[0].node_id
         if node_id and is_on_lost_node(view, slot.old[0]):
-            return  # the node gets a new one when it is back
+            return  # the node gets a new task when it returns
         task = new_task(service, self._new_id(), slot=slot.number, node_id=node_id, ready=not start_first)
         yield Put(replace(task, tries=slot.failure_count))
 
 
 def _slots_due_for_update(view: View, rollout: Rollout, pause: timedelta) -> tuple[list[SlotProgress], list[datetime]]:
-    """Dirty slots to update now, and when those come again whose last attempt has failed."""
+    """Return the outdated slots to update now, and the retry times of those whose last attempt failed."""
     failed = {slot.number: slot.done_at for slot in rollout.outdated_slots if slot.has_failed and slot.done_at}
     again = {number: end for number, at in failed.items() if (end := pending_deadline(at, pause, view.now))}
     return [slot for slot in rollout.outdated_slots if slot.number not in again], [*again.values()]
@@ -184,11 +184,11 @@ def _complete_or_wait(view: View, service: Service, rollout: Rollout) -> Change 
     status = replace(
         service.update_status, state=state, message=message + rollout.failure_summary, completed_at=view.now
     )
-    return Put(replace(service, update_status=status))  # a service without tasks keeps its trial for later tasks
+    return Put(replace(service, update_status=status))  # a service without tasks keeps its canary state
 
 
 def _apply_failure_action(view: View, service: Service, config: UpdateConfig, task: Task) -> Change | None:
-    """What the failure action does; None where it goes on."""
+    """Return the change that pauses or rolls back the update, or None if the failure action is "continue"."""
     error = task.status.err or task.status.message
     back = _is_rolling_back(service)
     if config.failure_action == "continue":

@@ -1,6 +1,6 @@
-"""What the loops still have to look at: a keyed queue without repeats per loop, and the moments at which keys come back.
+"""Implements the control loops' work queue: a deduplicated FIFO of keys per loop, plus timers for requeued keys.
 
-Pure: it is told of events and of the time through views, and gives out batches of changes. Committing them is the driver's.
+The queue does no I/O. It receives events, takes the time from views and returns batches of changes, which the driver commits.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from manager.loops.base import Loop, Requeue
 from manager.loops.pauses import MAX_CLOCK_SKEW
 from manager.store.base import Change, Event, View
 
-MAX_BATCH_KEYS = 256  # keys reconciled on one view
-MAX_BATCH_CHANGES = 2000  # changes after which a batch is full
+MAX_BATCH_KEYS = 256
+MAX_BATCH_CHANGES = 2000  # soft limit
 
 
 class Batch(msgspec.Struct, frozen=True):
-    """What one loop wants changed for some of its keys, to be committed as one."""
+    """Holds one loop's changes for some of its keys, to be committed atomically."""
 
     loop: int
     keys: list[str]
@@ -29,20 +29,20 @@ class Batch(msgspec.Struct, frozen=True):
 
 
 class LoopError(Exception):
-    """A loop failed; the manager cannot go on. The cause is chained."""
+    """A loop raised an exception, which is fatal to the manager. The cause is chained."""
 
 
 class WorkQueue:
     def __init__(self, loops: Sequence[Loop]) -> None:
         self._loops = loops
-        self._subscribers: dict[type, list[tuple[int, Loop]]] = {}  # by kind of object
+        self._subscribers: dict[type, list[tuple[int, Loop]]] = {}  # by object type
         for number, loop in enumerate(loops):
             for kind in loop.kinds:
                 self._subscribers.setdefault(kind, []).append((number, loop))
         self._keys: list[dict[str, None]] = [{} for _ in loops]
         self._timer_heap: list[tuple[datetime, int, str]] = []
         self._timers: dict[tuple[int, str], datetime] = {}
-        self._now: datetime | None = None  # at the last look
+        self._now: datetime | None = None  # time of the previous view
 
     def start(self, view: View) -> None:
         for number, loop in enumerate(self._loops):
@@ -56,11 +56,11 @@ class WorkQueue:
 
     @property
     def wake_at(self) -> datetime | None:
-        """When the next key comes back by itself."""
+        """When the earliest timer fires."""
         return self._timer_heap[0][0] if self._timer_heap else None
 
     def next_batch(self, view: View) -> Batch | None:
-        """The next batch that changes something; None where nothing is left to look at now."""
+        """Return the next batch that has changes, or None if no key is due."""
         self._fire_timers(view.now)
         for number in range(len(self._loops)):
             while self._keys[number]:
@@ -70,11 +70,11 @@ class WorkQueue:
         return None
 
     def backlog(self) -> dict[str, int]:
-        """How many keys each loop has to look at."""
+        """Return the number of queued keys per loop."""
         return {loop.name: len(queue) for loop, queue in zip(self._loops, self._keys, strict=True)}
 
     def retry(self, batch: Batch) -> None:
-        """The batch was not committed: its keys are looked at again."""
+        """Requeue the keys of a batch that was not committed."""
         self._enqueue(batch.loop, batch.keys)
 
     def _enqueue(self, number: int, keys: Iterable[str]) -> None:
@@ -118,7 +118,7 @@ class WorkQueue:
             heapq.heappush(self._timer_heap, (wake.at, number, wake.key))
 
     def _fire_timers(self, now: datetime) -> None:
-        """Keys whose moment has come; all of them where the clock was set back, by which their moments were told."""
+        """Enqueue the keys whose timers are due. If the clock was set back, all timers are invalid and fire immediately."""
         back = self._now is not None and now < self._now - MAX_CLOCK_SKEW
         self._now = now
         while self._timer_heap and (back or self._timer_heap[0][0] <= now):

@@ -1,5 +1,5 @@
-"""Carrying the cluster's state from one log to another while it runs: Raft to etcd, and back.
+"""Migrates the cluster state between Raft and etcd while the cluster is running, without affecting any container.
 
-An entry ends the old log (manager/store/move.py); each manager that applied it helps to begin the new one, notes where the
-state lies now (places.py), and opens it (following.py). No container is touched by that.
+A final entry ends the old log (manager/store/move.py). Each manager that applies it seeds the new log, records the new location
+(manager/migration/places.py) and reopens the store there (manager/migration/following.py).
 """

@@ -1,4 +1,4 @@
-"""`POST /shoal/v1/cluster/migrate`: move the cluster's state; `GET /shoal/v1/cluster/store`: where it lies."""
+"""Serves `POST /shoal/v1/cluster/migrate`, which migrates the store, and `GET /shoal/v1/cluster/store`, which returns its location."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class MigrateRequest(msgspec.Struct, frozen=True):
 
 
 class MigrationEndpoints:
-    """`settings` are the node's own, not those of the present store."""
+    """Handles store migration requests. `settings` are the node's configured settings, without the override from an earlier migration."""
 
     def __init__(self, store: StateStore, settings: Settings, node_id: str) -> None:
         self._store = store
@@ -40,14 +40,14 @@ class MigrationEndpoints:
         return [*self.peer_routes(), web.post(MIGRATE_PATH, self.migrate)]
 
     def peer_routes(self) -> list[web.RouteDef]:
-        """For the other managers."""
+        """Return the routes that other managers may call."""
         return [web.get(STORE_LOCATION_PATH, self.get_location)]
 
     async def get_location(self, _: web.Request) -> web.Response:
         return http.json_response(self._location)
 
     async def migrate(self, request: web.Request) -> web.Response:
-        """Answers the StorePlace to which the managers go now; they serve from there in a moment."""
+        """Start a migration and respond with the new `StoreLocation`. The managers switch to it shortly afterward."""
         wish = await http.read_json(request, MigrateRequest)
         place = StoreLocation(wish.store, "" if wish.store == "raft" else wish.prefix or self._settings.store_prefix)
         _validate_destination(place, self._location)
@@ -74,13 +74,13 @@ class MigrationEndpoints:
             await reserve_prefix(client, move.prefix, move.token)
             try:
                 await self._store.commit_migration(move)
-            except LogRetired:  # another move was first; after any other failure this one may still commit
+            except LogRetired:  # another migration won; after other errors, this one may still commit
                 await release_prefix(client, move.prefix, move.token)
                 raise
 
 
 def require_reachable_managers(view: View, node_id: str) -> dict[str, str]:
-    """All managers and where they listen. Raises Unavailable where one is away: it could not come along."""
+    """Return the address of every manager by ID. Raises Unavailable if one is unreachable, because it would miss the migration."""
     managers = [node for node in view.all(Node) if node.spec.role == "manager"]
     for node in managers:
         status = node.manager_status

@@ -1,4 +1,4 @@
-"""The manager's life over several logs: it serves one until the cluster moves on, helps to begin the next, and serves that."""
+"""Runs the manager across store migrations: it serves one log until that ends, seeds the next one and then serves that."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ from manager.store.move import StoreMoved
 
 log = structlog.get_logger()
 STORE_LOCATION_PATH = "/shoal/v1/cluster/store"
-RETRY_DELAY = 1.0  # seconds between attempts to begin the new log
-POLL_INTERVAL = 3.0  # seconds between two rounds of asking the other managers
+RETRY_DELAY = 1.0  # seconds between attempts to seed the new log
+POLL_INTERVAL = 3.0  # seconds between rounds of polling the other managers
 
 
 class StoreRedirect(Exception):
-    """Other managers serve from another place, which this one did not hear of by its own log."""
+    """Signals that the manager must switch to another store, although its own log contains no migration entry."""
 
     def __init__(self, place: StoreLocation) -> None:
         super().__init__(f"the cluster's state lies in {place.store}")
@@ -40,7 +40,7 @@ class StoreRedirect(Exception):
 async def serve_across_migrations(
     settings: Settings, node_id: str, serve: Callable[[Settings], Awaitable[None]], log_keys: Sequence[bytes] = ()
 ) -> None:
-    """Run `serve` with the present store's settings, again after each move. Raises what `serve` raises otherwise."""
+    """Run `serve` with the current store's settings, and restart it after each migration. Other errors propagate."""
     while True:
         try:
             await serve(with_current_store(settings))
@@ -56,8 +56,13 @@ async def serve_across_migrations(
 async def poll_store_location(
     settings: Settings, managers: Callable[[], Iterable[str]], context: ssl.SSLContext, lost: Callable[[], bool]
 ) -> None:
-    """While this manager is `lost`, as one that slept through a move is (a Raft log without a leader), or one whose settings
-    do not know where its cluster's state lies, ask the other managers (host:port), for ever. Raises Elsewhere."""
+    """Poll the other managers (host:port) for the store's location whenever `lost()` is true.
+
+    Raises StoreRedirect if it has changed.
+
+    A manager is lost if it missed a migration, which leaves its Raft log without a leader, or if its settings name the wrong
+    store.
+    """
     own = current_store_location(settings)
     while True:
         await asyncio.sleep(POLL_INTERVAL)
@@ -79,7 +84,7 @@ async def _fetch_location(address: str, context: ssl.SSLContext) -> StoreLocatio
 async def _switch_store(
     settings: Settings, node_id: str, reason: StoreMoved | StoreRedirect, log_keys: Sequence[bytes]
 ) -> None:
-    """Begin the new log, unless another manager did; then note it, and let go of the old one's files."""
+    """Seed the new log if necessary, record its location and delete the old log's files."""
     former = current_store_location(settings)
     if isinstance(reason, StoreMoved):
         await _seed_new_log(settings, node_id, reason, log_keys)
@@ -96,7 +101,7 @@ async def _seed_new_log(settings: Settings, node_id: str, moved: StoreMoved, log
         from manager.raft.seeding import seed_raft_log
 
         folder = Path(settings.root) / "raft"
-        if node_id not in move.members:  # it became a manager later: it enters the group as any new one
+        if node_id not in move.members:  # promoted later, so it joins like any new manager
             await asyncio.to_thread(shutil.rmtree, folder, ignore_errors=True)
             return None
         await asyncio.to_thread(seed_raft_log, folder, node_id, move.members, move.token, moved.index, state, log_keys)
@@ -114,7 +119,7 @@ async def _seed_new_log(settings: Settings, node_id: str, moved: StoreMoved, log
 
 
 def _raise_if_cancelled(error: BaseException) -> None:
-    """A stop that came while the log ended: a TaskGroup that fails in that moment tells only of its own errors."""
+    """Re-raise a cancellation that coincided with the end of the log, because a failing TaskGroup reports only its own errors."""
     task = asyncio.current_task()
     if task is not None and task.cancelling():
         raise asyncio.CancelledError from error

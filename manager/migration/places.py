@@ -1,4 +1,4 @@
-"""Where this manager's state lies now, once the cluster moved: a small file beside the identity, which overrides the settings."""
+"""Records the store's location after a migration, in a small file next to the node's identity that overrides the settings."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ LOCATION_FILE = Path("swarm") / "store"
 
 
 class StoreLocation(msgspec.Struct, frozen=True):
-    """`store` as in the settings, and for etcd the `prefix`; `number` grows with the cluster's moves."""
+    """Identifies a store by its `store` setting and, for etcd, its `prefix`. `number` increases with each migration."""
 
     store: str
     prefix: str = ""
@@ -31,7 +31,7 @@ def current_store_location(settings: Settings) -> StoreLocation:
 
 
 def with_current_store(settings: Settings) -> Settings:
-    """The settings with the store that holds now."""
+    """Return the settings with the current store location applied."""
     place = current_store_location(settings)
     return replace(settings, store=place.store, store_prefix=place.prefix or settings.store_prefix)
 
@@ -41,7 +41,7 @@ def migration_destination(move: StoreMove) -> StoreLocation:
 
 
 def save_store_location(root: Path, place: StoreLocation) -> None:
-    """Durable when this returns."""
+    """Write the store location durably."""
     path = root / LOCATION_FILE
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     write_file(path, msgspec.json.encode(place))

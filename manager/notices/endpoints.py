@@ -1,4 +1,4 @@
-"""Receivers of messages: added, listed, tried and removed by admins. Their addresses and passwords are never shown."""
+"""Admin endpoints that add, list, test and remove notification receivers. Full URLs and passwords are never returned."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _RECEIVER_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 
 
 class CreateReceiverRequest(Spec, frozen=True, kw_only=True):
-    """`sender` (`From`) and `to` are for mail."""
+    """A request to create a receiver. `sender` (`From`) and `to` apply only to email."""
 
     name: str = ""
     address: str = ""
@@ -96,7 +96,7 @@ class ReceiversApi(Endpoints):
         return await self._commit_and_respond(build)
 
     async def send_test(self, request: web.Request) -> web.Response:
-        """By the manager that was asked."""
+        """Send a test notification from this manager."""
         receiver = require_object(self._context.view, Receiver, request.match_info["name"])
         cluster, node, now = notification_origin(self._context)
         message = build_test_notification(receiver.spec.name, cluster, node, now)
@@ -105,7 +105,7 @@ class ReceiversApi(Endpoints):
 
 
 def _validate_spec(spec: ReceiverSpec) -> ReceiverSpec:
-    """Raises InvalidArgument."""
+    """Validate and normalize a receiver spec. Raises InvalidArgument."""
     if not _RECEIVER_NAME_PATTERN.fullmatch(spec.name):
         raise InvalidArgument(
             f"invalid name {spec.name[:100]!r}: letters, digits and _.- after a letter or digit, at most 63"

@@ -1,4 +1,4 @@
-"""Which faults there are in the cluster, by what the doctor and services' health say. Pure functions of a view."""
+"""Derives alerts from doctor findings and service health. All functions are pure."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS = T
     "accounts",
 )
 SERVICE_TOPICS = (SERVICES, UPDATES)
-NODE_TOPICS = (CERTIFICATES, DISK, BACKUPS)  # what only the node itself can say
-_MAX_TEXT_LENGTH = 500  # characters of a text
+NODE_TOPICS = (CERTIFICATES, DISK, BACKUPS)  # topics that only the node itself can check
+_MAX_TEXT_LENGTH = 500  # characters
 _RESOLUTION_MESSAGES = {
     NODES: "it is back",
     QUORUM: "enough managers can be reached again",
@@ -40,7 +40,7 @@ _RESOLUTION_MESSAGES = {
 
 
 def cluster_alerts(view: View, votes: bool) -> Iterator[Alert]:
-    """`votes`: whether the managers decide by majority."""
+    """Yield the cluster-wide alerts. `votes` is true if the managers use Raft instead of etcd."""
     known = ClusterState(view, votes=votes)
     for check in (quorum, nodes, certificates, web, accounts):
         yield from _alerts_from_findings(check(known))
@@ -52,7 +52,7 @@ def service_alerts(view: View, service: Service) -> Iterator[Alert]:
 
 
 def node_alerts(node: Node, findings: Iterable[Finding]) -> list[Alert]:
-    """Of what the node found itself."""
+    """Return the alerts for the findings that a node reported."""
     about = node_name(node)
     return [
         _alert_from_finding(found, about)
@@ -62,8 +62,10 @@ def node_alerts(node: Node, findings: Iterable[Finding]) -> list[Alert]:
 
 
 def resolution_message(view: View, fault: Alert, examined: Collection[str]) -> str:
-    """How the fault ended, which is not there any more; "" where nobody knows that yet. `examined`: names of nodes that said what they
-    found."""
+    """Describe how an inactive alert was resolved, or return "" if that is not confirmed yet.
+
+    `examined` holds the names of the nodes that have reported their findings.
+    """
     if fault.topic in SERVICE_TOPICS:
         service = next(iter(view.find(Service, "name", fault.about)), None)
         if service is None:

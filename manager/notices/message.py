@@ -1,7 +1,7 @@
-"""What a message says, and how each kind of server wants it. Pure functions.
+"""Builds notifications and formats them for each kind of receiver. All functions are pure.
 
-Names and reasons are users' own. They stay text: in JSON by its encoding, in mail's head in one line, and in chats in a block of code,
-where nothing is markup and nobody is called.
+Names and error messages are user-controlled, so they are kept inert: escaped in JSON, limited to one line in email headers, and
+wrapped in a code block in chats, where markup and mentions have no effect.
 """
 
 from __future__ import annotations
@@ -21,16 +21,19 @@ from common.model import Alert
 from common.model.base import Spec
 from manager.notices.target import NTFY, SLACK, Destination
 
-MAX_LISTED_ALERTS = 5  # faults that a text names
-_MAX_CHAT_LENGTH = 1900  # characters: Discord takes 2,000
-_MAX_TITLE_LENGTH = 200  # characters of a title
-_CHAT_ESCAPES = str.maketrans({"<": "‹", ">": "›", "`": "'"})  # what could end the block, or be a mention for Slack
+MAX_LISTED_ALERTS = 5  # alerts listed in one notification
+_MAX_CHAT_LENGTH = 1900  # characters; Discord allows 2,000
+_MAX_TITLE_LENGTH = 200  # characters
+# these could close the code block or form a Slack mention
+_CHAT_ESCAPES = str.maketrans({"<": "‹", ">": "›", "`": "'"})
 _EMAIL_POLICY = SMTP.clone(cte_type="7bit")
 
 
 class Notification(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """`type`: fault, healed (nothing new is wrong) or test. The same message has the same `id`, if it is ever sent twice. `node`: the
-    manager's that sends it."""
+    """A notification, which is also the webhook payload.
+
+    `type` is "fault", "healed" (no new alerts) or "test". A resent notification has the same `id`. `node` is the sending manager.
+    """
 
     id: str
     type: str
@@ -57,7 +60,7 @@ def build_test_notification(receiver: str, cluster: str, node: str, at: datetime
 
 
 def build_notification(receiver: str, said: Mapping[str, Alert], cluster: str, node: str, at: datetime) -> Notification:
-    """`receiver`: its id."""
+    """Build the notification for the new and resolved alerts in `said`. `receiver` is the receiver's ID."""
     faults = [fault for fault in said.values() if not fault.told]
     healed = [fault for fault in said.values() if fault.end]
     lines = [*_firing_lines(faults), *_resolved_lines(healed)]
@@ -103,7 +106,7 @@ def _single_line(text: str, longest: int = 300) -> str:
 
 
 def build_http_request(form: str, target: Destination, message: Notification) -> tuple[URL, Any]:
-    """Where to post which JSON."""
+    """Return the URL and the JSON payload to post."""
     if form == SLACK:
         return target.url, {"text": _format_chat(message)}
     if form == NTFY:
@@ -118,7 +121,7 @@ def _format_chat(message: Notification) -> str:
 
 
 def _build_ntfy_request(url: URL, message: Notification) -> tuple[URL, dict[str, Any]]:
-    """It takes JSON at its root, with the topic in it."""
+    """Build an ntfy request. Its JSON API is at the root URL and takes the topic in the payload."""
     priority, tag = (4, "warning") if message.type == "fault" else (3, "white_check_mark")
     text = {"title": message.title, "message": message.text[:_MAX_CHAT_LENGTH], "priority": priority, "tags": [tag]}
     return url.parent, {"topic": url.name, **text}

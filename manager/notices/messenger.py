@@ -1,7 +1,7 @@
-"""The leader tells receivers what fails and what heals.
+"""Sends notifications from the leader when alerts fire and resolve.
 
-What a receiver was told stands in the store, so that another leader neither repeats nor forgets anything. A message that did not arrive is
-tried again, with growing pauses; what happens meanwhile comes with it.
+Delivery state is kept in the store, so that a new leader neither repeats nor drops notifications. A failed delivery is retried
+with exponential backoff and includes any changes since the previous attempt.
 """
 
 from __future__ import annotations
@@ -31,20 +31,20 @@ from manager.state.lookup import node_name
 from manager.state.vault import Vault
 from manager.store.base import Put
 
-POLL_INTERVAL = 1.0  # seconds between two looks
-MIN_RETRY_DELAY, MAX_RETRY_DELAY = 5.0, 900.0  # seconds between tries that fail
+POLL_INTERVAL = 1.0  # seconds
+MIN_RETRY_DELAY, MAX_RETRY_DELAY = 5.0, 900.0  # seconds
 
 SendNotification = Callable[[str, Destination, Notification], Awaitable[str]]
 log = structlog.get_logger()
 
 
 def unseal_destination(vault: Vault, receiver: Receiver) -> Destination:
-    """Raises Unavailable."""
+    """Decrypt a receiver's destination. Raises Unavailable."""
     return msgspec.msgpack.decode(vault.unseal(receiver.id, receiver.sealed), type=Destination)
 
 
 class Notifier:
-    """`run()` for as long as the manager runs."""
+    """Notifies receivers while this manager is the leader. `run()` runs for the lifetime of the manager."""
 
     def __init__(
         self, context: Context, send: SendNotification = send_notification, clock: Callable[[], float] = time.monotonic
@@ -54,7 +54,7 @@ class Notifier:
         self._send = send
         self._clock = clock
         self._debouncers: dict[str, AlertDebouncer] = {}
-        self._next_send_time: dict[str, float] = {}  # when a receiver may get its next message
+        self._next_send_time: dict[str, float] = {}  # by receiver ID
         self._failures: dict[str, int] = {}
 
     async def run(self) -> None:
@@ -64,13 +64,13 @@ class Notifier:
             await self._run_as_leader()
 
     async def _wait_for_receiver(self) -> None:
-        """Return once there is a receiver: until then there is no work."""
+        """Wait until a receiver exists."""
         events = self._store.watch()
         while not self._store.view().count(Receiver):
             await anext(events)
 
     async def _run_as_leader(self) -> None:
-        """As long as this manager leads, and there is somebody to tell."""
+        """Track alerts and send notifications while this manager is the leader and a receiver exists."""
         for known in (self._debouncers, self._next_send_time, self._failures):
             known.clear()
         troubled = AlertTracker(self._context)
@@ -88,7 +88,7 @@ class Notifier:
                 task.cancel()
 
     async def record_alerts(self, receivers: list[Receiver], troubled: AlertTracker) -> None:
-        """Note what each of them is to be told."""
+        """Debounce the active alerts for each receiver and commit the result."""
         faults, examined, view, now = (
             troubled.current_alerts(),
             troubled.reporting_nodes(),
@@ -101,14 +101,14 @@ class Notifier:
                 receiver, faults, sight, lambda fault: resolution_message(view, fault, examined), view.now, now
             )
             if known != receiver.faults:
-                with suppress(ShoalError):  # looked at again in a moment
+                with suppress(ShoalError):  # retried on the next poll
                     await self._store.commit([Put(replace(receiver, faults=known))], leading=True)
 
     def _is_due(self, receiver: Receiver) -> bool:
         return bool(pending_alerts(receiver)) and self._clock() >= self._next_send_time.get(receiver.id, 0.0)
 
     async def notify(self, receiver: Receiver) -> None:
-        """One message with all that is owed. The next one waits for as long as a fault has to last."""
+        """Send all pending alerts in one notification. After a success, the next one waits for the receiver's `after` delay."""
         said, trouble = pending_alerts(receiver), ""
         try:
             await self._send(
@@ -133,7 +133,7 @@ class Notifier:
         )
 
     async def _update_receiver(self, id: str, change: Callable[[Receiver], Receiver]) -> None:
-        """Whatever else is written of the receiver meanwhile. The next leader would say it again, with the same id."""
+        """Commit a delivery result, retrying on errors. If it is lost, the next leader resends the notification with the same ID."""
         while (known := self._store.view().get(Receiver, id)) is not None and (changed := change(known)) != known:
             try:
                 await self._store.commit([Put(changed)], leading=True)
@@ -148,7 +148,7 @@ class Notifier:
 
 
 def notification_origin(context: Context) -> tuple[str, str, datetime]:
-    """Which cluster sends a message, by which node, and when."""
+    """Return the cluster ID, node name and time to put in a notification."""
     view = context.store.view()
     node = view.get(Node, context.node_id)
     return next((cluster.id for cluster in view.all(Cluster)), ""), node_name(node) if node else "", view.now

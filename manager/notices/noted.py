@@ -1,6 +1,6 @@
-"""Which faults a receiver is told of: those that last. Pure: the time is given.
+"""Debounces alerts, so that receivers are notified only of persistent ones. Callers pass in the time.
 
-A fault that comes and goes within `after` seconds is one fault. It is over once it has not been there for so long.
+An alert that flaps within the receiver's `after` delay counts as one alert. It resolves after being inactive for that long.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from msgspec.structs import replace
 from common.checkup import LEVELS
 from common.model import EPOCH, SECOND, Alert, Receiver, ReceiverSpec
 
-MAX_ALERTS_PER_RECEIVER = 200  # faults that a receiver is told of at a time: others follow when some of them are over
+MAX_ALERTS_PER_RECEIVER = 200  # further alerts are added as these resolve
 
 
 class AlertDebouncer:
-    """What is there for one receiver, and since when, in seconds on one clock. For one leadership."""
+    """Tracks when one receiver's alerts were first and last active, in seconds on a single clock, for one leadership term."""
 
     def __init__(self) -> None:
         self._first_seen: dict[str, float] = {}
@@ -25,13 +25,13 @@ class AlertDebouncer:
         self._expired: set[str] = set()
 
     def observe(self, there: Collection[str], told: Iterable[str], now: float, after: float) -> set[str]:
-        """Returns those that are not there any more."""
+        """Record the active alerts (`there`) and the stored ones (`told`). Return those inactive for at least `after` seconds."""
         for key in there:
             if key not in self._last_seen or key in self._expired:
                 self._first_seen[key] = now
             self._last_seen[key] = now
         for key in told:
-            self._last_seen.setdefault(key, now)  # by the leader before this one
+            self._last_seen.setdefault(key, now)  # may have been stored by the previous leader
             self._first_seen.setdefault(key, now)
         self._expired = {key for key, at in self._last_seen.items() if key not in there and now - at >= after}
         for key in self._expired.difference(told):
@@ -50,8 +50,10 @@ def debounce_alerts(
     at: datetime,
     now: float,
 ) -> dict[str, Alert]:
-    """The receiver's faults by those that are there. `end` says how one ended, "" where it may not have; `now` is on the clock of
-    `sight`."""
+    """Return the receiver's stored alerts, updated from the active `faults`.
+
+    `end` returns an alert's resolution message, or "" if it may not be resolved yet. `now` is on the clock of `sight`.
+    """
     after = receiver.spec.after / SECOND
     there = {key: fault for key, fault in faults.items() if _is_subscribed(receiver.spec, fault)}
     gone = sight.observe(there, receiver.faults, now, after)
@@ -75,17 +77,17 @@ def _is_subscribed(spec: ReceiverSpec, fault: Alert) -> bool:
 
 
 def _is_new_or_escalated(before: Alert | None, now: Alert) -> bool:
-    """Also where it became worse."""
+    """Return whether the alert is new or has become more severe."""
     return before is None or (not before.end and LEVELS.index(now.level) < LEVELS.index(before.level))
 
 
 def pending_alerts(receiver: Receiver) -> dict[str, Alert]:
-    """What is to be said: faults that were not told, and ends."""
+    """Return the alerts whose firing or resolution has not been delivered yet."""
     return {key: fault for key, fault in receiver.faults.items() if not fault.told or fault.end}
 
 
 def mark_delivered(receiver: Receiver, said: Mapping[str, Alert]) -> Receiver:
-    """After a message that said this, and arrived. Meanwhile something may have ended, or become worse."""
+    """Record that the alerts in `said` were delivered. Those that resolved or escalated during delivery remain pending."""
     known = dict(receiver.faults)
     for key, fault in said.items():
         now = known.get(key)
@@ -97,6 +99,6 @@ def mark_delivered(receiver: Receiver, said: Mapping[str, Alert]) -> Receiver:
 
 
 def mark_delivery_failed(receiver: Receiver, trouble: str, at: datetime) -> Receiver:
-    """After a message that did not arrive."""
+    """Record a failed delivery."""
     since = receiver.failing_since if receiver.trouble else at
     return replace(receiver, trouble=trouble, failing_since=since)

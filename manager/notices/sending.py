@@ -1,4 +1,4 @@
-"""One message on its way to its server: nowhere else, and over TLS only to one that proves who it is."""
+"""Delivers a notification over HTTP or SMTP. Redirects are not followed, and TLS certificates are verified."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from common.masking import sanitize_line
 from manager.notices.message import Notification, build_email, build_http_request
 from manager.notices.target import DEFAULT_PORTS, MAIL, Destination, display_address
 
-SEND_TIMEOUT = 15.0  # seconds for the whole of a web request, and for each word of a mail server
-_MAX_RESPONSE_LENGTH = 200  # characters that are shown
-_SMTP_OK = 250  # SMTP's status of what was taken
+SEND_TIMEOUT = 15.0  # seconds per HTTP request or SMTP command
+_MAX_RESPONSE_LENGTH = 200  # characters shown to the user
+_SMTP_OK = 250
 
 
 async def send_notification(form: str, target: Destination, message: Notification) -> str:
-    """What the server answered. Raises Unavailable where it did not take the message."""
+    """Send a notification and return the server's response. Raises Unavailable if it is not accepted."""
     try:
         if form == MAIL:
             return _sanitize(target, await asyncio.to_thread(_send_email, target, message))
@@ -64,7 +64,7 @@ async def _send_http(form: str, target: Destination, message: Notification) -> s
 
 
 def _auth_header(target: Destination) -> dict[str, str]:
-    """A password without a user is a token."""
+    """Return the Authorization header. A password without a username is sent as a bearer token."""
     user, password = target.url.user, target.password or target.url.password or ""
     if not user:
         return {"Authorization": f"Bearer {password}"} if password else {}
@@ -72,7 +72,7 @@ def _auth_header(target: Destination) -> dict[str, str]:
 
 
 def _send_email(target: Destination, message: Notification) -> str:
-    """Blocks."""
+    """Send the notification by email. This blocks."""
     url = target.url
     with _smtp_session(url) as smtp:
         if url.user and (password := target.password or url.password):
@@ -102,7 +102,7 @@ def _smtp_session(url: URL) -> Iterator[smtplib.SMTP]:
 
 
 def _check_smtp_reply(target: Destination, answer: tuple[int, bytes]) -> str:
-    """Raises Unavailable where the server refuses."""
+    """Format an SMTP reply. Raises Unavailable if it is a rejection."""
     code, text = answer
     said = f"{code} {text.decode(errors='replace')}"
     if code not in (_SMTP_OK, _SMTP_OK + 1):

@@ -1,4 +1,4 @@
-"""Where a receiver's messages go: what an admin said, checked. All of it is sealed; only the server is shown."""
+"""Defines and validates a receiver's destination. It is stored encrypted, and only its scheme, host and port are shown."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from common.errors import InvalidArgument
 
 WEBHOOK, SLACK, NTFY, MAIL = NOTIFICATION_FORMATS = ("webhook", "slack", "ntfy", "mail")
 DEFAULT_PORTS = {"http": 80, "https": 443, "smtp": 587, "smtps": 465}
-MAX_FIELD_LENGTH = 4000  # characters of an address, or of a password
+MAX_FIELD_LENGTH = 4000  # characters in an address or password
 MAX_RECIPIENTS = 50
 _MAILBOX_PATTERN = re.compile(r"[!-~]+@[A-Za-z0-9.-]+")
 _MAILBOX_SPECIAL_CHARS = re.compile(r'[<>()\[\],;:"\\]')
@@ -21,7 +21,7 @@ _DISCORD_WEBHOOK_PATH = re.compile(r"/api/(v\d+/)?webhooks/\d+/[^/]+/?")
 
 
 class Destination(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`sender` and `to` are of mail."""
+    """A receiver's address and credentials. `sender` and `to` apply only to email."""
 
     address: str
     password: str = ""
@@ -33,7 +33,7 @@ class Destination(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         return URL(self.address)
 
     def redact(self, text: str) -> str:
-        """The text without what is secret here: servers may repeat what they were sent."""
+        """Mask the password and URL path in `text`, because servers may echo the request."""
         url = self.url
         secrets = {self.password, url.password, url.raw_path_qs.strip("/"), *url.parts[1:]}
         for secret in sorted(filter(None, secrets), key=len, reverse=True):
@@ -42,13 +42,13 @@ class Destination(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
 
 
 def display_address(target: Destination) -> str:
-    """What may be shown."""
+    """Return the scheme, host and port, which are safe to display."""
     url = target.url
     return str(URL.build(scheme=url.scheme, host=url.host or "", port=url.explicit_port))
 
 
 def detect_format(url: URL) -> str:
-    """How the server wants its messages, by its address."""
+    """Infer the notification format from the URL."""
     host, path = url.host or "", url.path
     if url.scheme in ("smtp", "smtps"):
         return MAIL
@@ -58,7 +58,10 @@ def detect_format(url: URL) -> str:
 
 
 def validate_destination(target: Destination, form: str) -> tuple[Destination, str]:
-    """With its form, where none is given. Raises InvalidArgument, which never repeats the address."""
+    """Validate a destination and return it with its format, which is inferred if `form` is empty.
+
+    Raises InvalidArgument. The message never includes the address.
+    """
     if max(len(target.address), len(target.password)) > MAX_FIELD_LENGTH:
         raise InvalidArgument(f"an address and a password have at most {MAX_FIELD_LENGTH} characters")
     url = _parse_address(target.address)

@@ -1,6 +1,7 @@
-"""The faults that there are, kept up to date: work for a change does not grow with the cluster.
+"""Tracks the active alerts incrementally, so that the work per change does not grow with the cluster.
 
-Services are judged anew when something changed about them, and as long as they are not well. Nodes are asked for what only they can say.
+A service is reevaluated when it changes and for as long as it is unhealthy. Nodes are polled for the checks that only they can
+run.
 """
 
 from __future__ import annotations
@@ -20,32 +21,33 @@ from manager.state.runs import last_run_error
 from manager.state.trials import awaits_approval
 from manager.store.base import ObjectChange, View
 
-NODE_POLL_INTERVAL = 300.0  # seconds between two examinations of the nodes
-MAX_CONCURRENT_NODES = 4  # nodes that are asked
-SERVICE_BATCH_SIZE = 500  # services that are judged at a time
+NODE_POLL_INTERVAL = 300.0  # seconds
+MAX_CONCURRENT_NODES = 4  # nodes queried in parallel
+SERVICE_BATCH_SIZE = 500  # services evaluated per poll
 
 
 class AlertTracker:
-    """`follow()` and `examine()` for as long as the manager leads."""
+    """Tracks the active alerts. Run `watch_store()` and `poll_nodes()` while this manager is the leader."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
         self._events = context.store.watch()
         self._dirty_service_ids = dict.fromkeys(service.id for service in context.store.view().all(Service))
-        self._service_alerts: dict[str, list[Alert]] = {}  # by id, of those that are not well
-        self._node_alerts: dict[str, list[Alert]] = {}  # by id, of those that answered
+        self._service_alerts: dict[str, list[Alert]] = {}  # by ID, for services that need attention
+        self._node_alerts: dict[str, list[Alert]] = {}  # by ID, for nodes that responded
 
     def current_alerts(self) -> dict[str, Alert]:
-        """By their keys."""
+        """Return the active alerts by key."""
         view = self._context.store.view()
         self._evaluate_services(view)
         found = [*cluster_alerts(view, self._context.group.votes)]
         for part in (self._service_alerts, self._node_alerts):
             found += [fault for faults in part.values() for fault in faults]
-        return {fault.key: fault for fault in reversed(found)}  # of several, the worst one: they come first
+        # for duplicate keys, the first alert is the most severe and wins
+        return {fault.key: fault for fault in reversed(found)}
 
     def reporting_nodes(self) -> Collection[str]:
-        """Names of the nodes that said what is wrong with them."""
+        """Return the names of the nodes that have reported their findings."""
         view = self._context.store.view()
         return {node_name(node) for id in self._node_alerts if (node := view.get(Node, id))}
 
@@ -83,7 +85,7 @@ def _needs_attention(view: View, service: Service) -> bool:
 
 
 def _affected_service_ids(view: View, changed: ObjectChange) -> Iterator[str]:
-    """Ids of services."""
+    """Yield the IDs of the services that a change affects."""
     match changed.object:
         case Service(id=id) | Task(service_id=id):
             yield id

@@ -1,6 +1,7 @@
-"""When to take a snapshot, and cutting the log behind it, while the member goes on serving.
+"""Takes snapshots and compacts the Raft log while the member continues to serve.
 
-The state is captured at once, encoded and written by a thread; only then is the log cut, in the driver's own turn.
+The state is captured synchronously, then encoded and written in a thread. Once the snapshot is durable, the driver loop truncates
+the log.
 """
 
 from __future__ import annotations
@@ -14,13 +15,13 @@ from manager.raft.core import Core, Snapshot
 from manager.raft.storage import Storage
 from manager.store.log import Machine
 
-MAX_LAG_FACTOR = 5  # times `every` or SIZE: how many entries stay at most for followers that are behind
-SNAPSHOT_LOG_BYTES = 64 << 20  # bytes of the log that are worth a snapshot, too, unless the state is larger
-RETRY_TICKS = 100  # ticks before another try after the disk was full
+MAX_LAG_FACTOR = 5  # times `every` or SNAPSHOT_LOG_BYTES: the most retained for slow followers
+SNAPSHOT_LOG_BYTES = 64 << 20  # log size that triggers a snapshot, unless the state is larger
+RETRY_TICKS = 100  # before retrying after a full disk
 
 
 class Compactor:
-    """`every` and `keep` in entries; `disk` is the thread that alone touches the write-ahead log."""
+    """Snapshots every `every` entries and retains `keep` entries in memory. `disk` is the only thread that accesses the WAL."""
 
     def __init__(self, core: Core, storage: Storage, machine: Machine, disk: Executor, every: int, keep: int) -> None:
         self._core = core
@@ -29,14 +30,14 @@ class Compactor:
         self._disk = disk
         self.every = every
         self._min_retained = keep
-        self.force_snapshot = False  # whatever `every` says; then nothing older stays for followers
+        self.force_snapshot = False  # ignore `every`, and retain nothing for followers
         self._is_forced = False
         self._running = False
-        self._saved_snapshot: Snapshot | None = None  # saved, but the log was not cut behind it yet
+        self._saved_snapshot: Snapshot | None = None  # saved, but the log is not truncated yet
         self._not_before = 0
 
     async def advance(self, group: asyncio.TaskGroup, applied: int, now: int, wake: asyncio.Event) -> None:
-        """The driver's call between two Readys: start a snapshot in `group`, or finish one. `now` in ticks."""
+        """Start a snapshot in `group`, or finish a saved one. The driver calls this between two Readys, with `now` in ticks."""
         if self._saved_snapshot is not None:
             await self._truncate_log(self._saved_snapshot, now)
         elif self._should_snapshot(applied, now):
@@ -48,7 +49,7 @@ class Compactor:
 
     def _should_snapshot(self, applied: int, now: int) -> bool:
         log = self._core.state.log
-        # The configuration is that of the commit index: snapshot only where that is applied too.
+        # The configuration belongs to the commit index, so that index must have been applied.
         settled = applied == log.commit and not self._running and now >= self._not_before
         large = self._storage.log_bytes >= max(SNAPSHOT_LOG_BYTES, self._storage.snapshot_bytes)
         wanted = 1 if large or self._storage.needs_rekey or self.force_snapshot else self.every
@@ -84,7 +85,7 @@ class Compactor:
         self._core.compact(snapshot, 0 if self._is_forced else self._entries_to_retain(snapshot))
 
     def _entries_to_retain(self, snapshot: Snapshot) -> int:
-        """How many entries stay: as leader so many, within bounds, that nobody who follows needs yet another snapshot."""
+        """Return how many entries to retain. Within limits, a leader retains enough that no active follower needs another snapshot."""
         progress = self._core.state.progress.values()
         held = [max(each.match, each.pending_snapshot) for each in progress if each.active]
         missing = min(snapshot.index - min(held, default=snapshot.index), MAX_LAG_FACTOR * self.every)
@@ -94,7 +95,7 @@ class Compactor:
         )
 
     def _count_fitting_entries(self, index: int, count: int, size: int) -> int:
-        """How many entries up to `index` are at most `count`, and `size` bytes."""
+        """Return how many entries ending at `index` fit within `count` entries and `size` bytes."""
         log = self._core.state.log
         newest = reversed(log.slice(max(index - count, log.offset) + 1, index + 1))
         sizes = accumulate(len(entry.data) for entry in newest)

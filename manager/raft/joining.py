@@ -1,4 +1,4 @@
-"""How a manager becomes a member: it asks any other one, is sent on to the leader, and asks until it is a voter."""
+"""Joins a manager to the Raft group. It contacts any manager, is redirected to the leader, and retries until it is a voter."""
 
 from __future__ import annotations
 
@@ -18,29 +18,29 @@ from common.reasons import describe_request_error
 from manager.raft.log import RaftLog
 
 RAFT_JOIN_PATH = "/shoal/v1/raft/join"
-MISDIRECTED = 421  # the status of an answer that names the leader
-RETRY_DELAY = 0.5  # seconds before another round of asking
-JOIN_TIMEOUTS = RequestTimeout(None, connect=2.0)  # catching up takes as long as it takes
+MISDIRECTED = 421  # HTTP status of a redirect to the leader
+RETRY_DELAY = 0.5  # seconds between rounds of join requests
+JOIN_TIMEOUTS = RequestTimeout(None, connect=2.0)  # no overall timeout: catching up can take long
 
 log = structlog.get_logger()
 
 
 class RaftJoinRequest(msgspec.Struct, frozen=True):
-    """Where the manager listens, and the incarnation of its disk (RaftLog.incarnation)."""
+    """Carries the joining manager's address and incarnation (see `RaftLog.incarnation`)."""
 
     address: str
     incarnation: str = msgspec.field(default="", name="birth")
 
 
 class RaftJoinResponse(msgspec.Struct, frozen=True):
-    """`leader`: whom to ask, host:port, where it was not asked; `message`: what is in the way."""
+    """Reports the result of a join. `leader` is the host:port to retry at, and `message` explains a failure."""
 
     leader: str = ""
     message: str = ""
 
 
 def join_route(raft: RaftLog, identify: Callable[[web.Request], str | None]) -> web.RouteDef:
-    """The endpoint; `identify` tells which manager asks, by its certificate."""
+    """Return the join route. `identify` returns the calling manager's ID from its certificate."""
 
     async def join(request: web.Request) -> web.Response:
         id, wish = identify(request), await http.read_json(request, RaftJoinRequest)
@@ -61,7 +61,7 @@ async def become_member(
     managers: Callable[[], Sequence[str]],
     context: Callable[[], ssl.SSLContext | None],
 ) -> None:
-    """Ask `managers` (host:port) until `raft` is a voter that is known to listen at `address`; at once where it is so."""
+    """Send join requests to `managers` (host:port) until `raft` is a voter registered at `address`. Does nothing if it already is."""
     joining = asyncio.ensure_future(raft.wait_until_joined(address))
     try:
         async with ManagerClient(context) as client:
@@ -75,7 +75,7 @@ async def become_member(
 async def _try_managers(
     client: ManagerClient, wish: RaftJoinRequest, managers: list[str], joining: asyncio.Future[None]
 ) -> None:
-    """Ask one after the other, a leader that one names next; return when joined, or after a pause."""
+    """Try each manager in turn, following redirects first. Return once joined, or after the retry delay."""
     asked = set()
     while managers and not joining.done():
         manager = managers.pop(0)
@@ -92,7 +92,7 @@ async def _try_managers(
 
 
 async def _request_join(client: ManagerClient, wish: RaftJoinRequest, manager: str) -> str:
-    """Returns whom to ask in place of `manager`, "" for nobody."""
+    """Send one join request. Return the leader's address if redirected, and "" otherwise."""
     try:
         async with client.request("POST", manager, RAFT_JOIN_PATH, JOIN_TIMEOUTS, **body_arguments(wish)) as response:
             answer = msgspec.json.decode(await response.read(), type=RaftJoinResponse)

@@ -1,4 +1,4 @@
-"""The Raft log as the store sees it: files in one folder, a member in the group, entries to the machine."""
+"""Implements the store's `Log` protocol with Raft."""
 
 from __future__ import annotations
 
@@ -19,10 +19,12 @@ from manager.store.log import Machine, not_leader_error
 
 
 class RaftLog:
-    """`member` is this manager's node id, `address` where others reach it. An empty `folder` begins a group of one, or
-    with `joins` waits to be added to one. `force_new` makes this manager the only one, whatever it knows of others: they
-    must be gone for good. The first of `keys` (32 bytes each) seals what is written to the disk from now on, the others
-    open what older ones sealed, until a snapshot has replaced it."""
+    """Runs the Raft member with node ID `member`, which stores its data in `folder` and listens at `address`.
+
+    An empty directory bootstraps a single-member group or, with `joins`, waits to be added to a group. `force_new` makes this
+    manager the only member; the others must be permanently lost. The first of `keys` (32 bytes each) encrypts new files. The rest
+    decrypt older files until a snapshot replaces them.
+    """
 
     votes = True
 
@@ -68,7 +70,7 @@ class RaftLog:
                     self._node = None
                     await _stop_gracefully(core, node)
         except BaseExceptionGroup as failures:
-            # As it was raised: a failure of the body must reach the caller as itself.
+            # Unwrap the group, so that the caller sees the body's original exception.
             raise next(leaf_exceptions(failures)) from None
         finally:
             storage.close()
@@ -80,11 +82,11 @@ class RaftLog:
         await self._require_node().barrier()
 
     def set_snapshot_policy(self, every: int, older: int) -> None:
-        """Take a snapshot every so many entries from now on, and keep so many older ones beside it."""
+        """Take a snapshot every `every` entries, and retain `older` snapshots in addition to the newest."""
         self._require_node().set_snapshot_policy(every, older)
 
     def force_compaction(self) -> None:
-        """Let a snapshot take the place of all entries now: some have what is no more in the state, and must not be read again."""
+        """Replace all entries with a snapshot now, so that entries about deleted objects are never replayed."""
         self._require_node().force_compaction()
 
     def is_leader(self) -> bool:
@@ -94,7 +96,7 @@ class RaftLog:
         return self._node.term() if self._node is not None else 0
 
     async def confirm_leadership(self) -> int:
-        """No other leader can have begun before the barrier did: it asks a quorum."""
+        """Confirm leadership with a barrier. It needs a quorum, so no other leader can have been elected before it started."""
         term = self.term()
         await self.barrier()
         if not term or self.term() != term:
@@ -104,47 +106,50 @@ class RaftLog:
     async def wait_for_leadership(self, wanted: bool) -> None:
         await self._require_node().wait_for_leadership(wanted)
 
-    # -- the group
+    # -- membership
 
     @property
     def incarnation(self) -> str:
-        """Which life this member lives: its disk's. `add` wants it, so that a lost disk is noticed."""
+        """Return the ID of this member's data directory, which lets `add` detect a lost disk."""
         return self._incarnation
 
     @property
     def leader(self) -> str:
-        """The leading member's id, "" where none is known."""
+        """Return the leader's ID, or "" if it is unknown."""
         return self._require_node().stats().leader
 
     def stats(self) -> RaftStats:
         return self._require_node().stats()
 
     def members(self) -> list[Member]:
-        """All members that the newest committed configuration names, learners too."""
+        """Return the members of the latest committed configuration, including learners."""
         return self._require_node().membership.members()
 
     async def wait_until_joined(self, address: str = "") -> None:
-        """Return once this member is a voter, and known to listen at `address` where one is given."""
+        """Wait until this member is a voter and, if `address` is given, is registered at that address."""
         await self._require_node().wait_until_joined(address)
 
     async def add(self, id: str, address: str, incarnation: str = "") -> None:
-        """As leader: make `id`, which listens at `address`, a voter, and return once it is: it learns first, until it has
-        caught up. Does nothing where that is so already. A member of another `incarnation` than was known lost its disk: it
-        is removed first. Raises Unavailable where this member does not lead, or the other one does not answer, and
-        Conflict where a lost member cannot be replaced without losing the quorum."""
+        """Add `id` as a learner, promote it once it has caught up, and return when it is a voter. Leader only; idempotent.
+
+        A member with a different `incarnation` has lost its disk and is removed first. Raises Conflict if that removal would lose
+        the quorum, and Unavailable if this member is not the leader or the new member does not respond.
+        """
         await self._require_node().membership.add(id, address, incarnation)
 
     async def remove(self, id: str) -> None:
-        """As leader: let `id` not be a member. Does nothing where that is so already. Raises Conflict where it is the last
-        voter, or too few of the others answer; Unavailable where this member does not lead, also after it handed over
-        because `id` is itself."""
+        """Remove `id` from the group. Leader only; idempotent.
+
+        Raises Conflict if it is the last voter or too few others are reachable. Raises Unavailable if this member is not the
+        leader, which includes the case that it removes itself and therefore transfers leadership.
+        """
         await self._require_node().membership.remove(id)
 
     async def transfer_leadership(self) -> None:
-        """As leader: let another one lead. Raises Unavailable where none takes over."""
+        """Transfer leadership to another member. Raises Unavailable if none takes over."""
         await self._require_node().membership.transfer_leadership()
 
-    # -- inside
+    # -- internals
 
     async def _load(self, storage: Storage, machine: Machine) -> Core:
         durable = await asyncio.to_thread(self._read_storage, storage)
@@ -162,7 +167,7 @@ class RaftLog:
         return durable
 
     async def _elect_if_sole_voter(self, core: Core, node: RaftNode) -> None:
-        """Alone, a member need not wait for anybody: it leads at once, and opens with all that it ever acknowledged."""
+        """Elect a sole voter immediately, so that the log opens with every acknowledged entry applied."""
         if core.state.config.voters == {self._member}:
             core.campaign()
             await node.wait_for_leadership(True)
@@ -174,11 +179,11 @@ class RaftLog:
 
 
 async def _stop_gracefully(core: Core, node: RaftNode) -> None:
-    """Stop, and spare the others the wait for an election."""
+    """Stop the node, transferring leadership first so that the others need not wait for an election timeout."""
     try:
         if core.state.role is Role.LEADER and len(core.state.config.voters) > 1:
             await node.membership.transfer_leadership()
     except Unavailable:
-        pass  # they elect one
+        pass  # the others will hold an election
     finally:
         node.stop()

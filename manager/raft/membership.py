@@ -1,7 +1,7 @@
-"""Who takes part in the group: members are added, promoted and removed by the leader, one configuration at a time.
+"""Adds, promotes and removes Raft members on the leader, one configuration change at a time.
 
-The rules of a single step are the core's; here a wish ("this manager is a voter") becomes as many steps as it takes.
-A wish may be repeated: what is so already is not done again. While one waits, proposals go on.
+The core validates each single change. This module turns a request such as "make this manager a voter" into the necessary sequence
+of changes. Requests are idempotent and do not block proposals.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from manager.raft.core import Config, Core, Role
 from manager.raft.pulse import Pulse
 
 replace = msgspec.structs.replace
-ConfigStep = Callable[
-    [Config], Config | None
-]  # the next configuration, the same where something must happen first, or None
+ConfigStep = Callable[[Config], Config | None]  # returns the next config, the same one to wait, or None when done
 
 
 class Member(msgspec.Struct, frozen=True):
-    """One manager in the group. `reachable`: it was heard of within the last election timeout; all are heard of only by
-    the leader, a follower hears of the leader alone."""
+    """Describes one manager in the group. `reachable` means that it sent a message within the last election timeout.
+
+    Only the leader receives messages from all members; a follower receives them only from the leader.
+    """
 
     id: str
     address: str
@@ -32,19 +32,19 @@ class Member(msgspec.Struct, frozen=True):
 
 
 class ContactTracker:
-    """When each member was last heard of, in ticks."""
+    """Tracks the last contact with each member, in ticks."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
         self._last_contact: dict[str, int] = {}
         self.now = 0
-        self.leader_since = 0  # since when this member leads, if it does
+        self.leader_since = 0
 
     def record_contact(self, id: str) -> None:
         self._last_contact[id] = self.now
 
     def is_warmed_up(self) -> bool:
-        """As leader: long enough to have heard of all that are there."""
+        """Return whether this member has been the leader long enough for every live member to have made contact."""
         return self.now - self.leader_since > self._core.state.settings.election
 
     def is_reachable(self, id: str) -> bool:
@@ -54,8 +54,11 @@ class ContactTracker:
 
 
 class RaftMembership:
-    """`patience` in ticks: how long a wish may make no progress; a member that is `busy` takes a snapshot in just now.
-    `turned` beats after each turn of the driver, `wake` begins one; `barrier` is that of the log."""
+    """Carries out membership requests, which fail after `patience` ticks without progress.
+
+    `busy` reports whether a member is receiving a snapshot. `turned` fires after each iteration of the driver, `wake` triggers an
+    iteration, and `barrier` is the log's read barrier.
+    """
 
     def __init__(
         self,
@@ -90,7 +93,7 @@ class RaftMembership:
         ]
 
     async def wait_until_joined(self, address: str) -> None:
-        """See RaftLog.joined."""
+        """See `RaftLog.wait_until_joined`."""
         state = self._core.state
         while state.id not in state.config.voters or address not in ("", state.config.addresses.get(state.id)):
             await self._iteration_done.wait()
@@ -123,7 +126,7 @@ class RaftMembership:
         await self._converge(step, id, f"no quorum of managers agrees to the removal of {id}", term)
 
     async def transfer_leadership(self) -> None:
-        """Give leadership to the voter that has most of the log. Raises Unavailable where none takes it."""
+        """Transfer leadership to the most up-to-date reachable voter. Raises Unavailable if none takes over."""
         state = self._core.state
         term = self._require_leader()
         others = [peer for peer in state.progress if peer in state.config.voters and self._contacts.is_reachable(peer)]
@@ -131,14 +134,14 @@ class RaftMembership:
         if not self._core.transfer_leadership(best):
             raise Unavailable("there is no other manager that could lead")
         self._wake()
-        # Leadership has ended with this term, or once the successor was given up.
+        # Wait until this term ends or the transfer is abandoned.
         while state.role is Role.LEADER and state.term == term and state.transferee:
             await self._iteration_done.wait()
         if state.role is Role.LEADER and state.term == term:
             raise Unavailable(f"the manager {best} did not take over in time")
 
     def register_self(self, address: str, incarnation: str) -> None:
-        """As leader: write down where this member listens and which life it lives, where that is not known yet."""
+        """Record the leader's own address and incarnation in the configuration, if they are missing or outdated."""
         config, id = self._core.state.config, self._core.state.id
         known = config.addresses.get(id, ""), config.incarnations.get(id, "")
         wanted = address or known[0], incarnation or known[1]
@@ -159,11 +162,11 @@ class RaftMembership:
             elif self._contacts.now - since > self._stall_timeout:
                 raise Unavailable(stalled, ("node", id))
         if self._core.state.config is not before:
-            # Members go by what they know to be committed: a quorum must know, before this one may be lost.
+            # Members use the configuration that they know is committed, so a quorum must learn of it before this leader can fail safely.
             await self._barrier()
 
     def _require_leader(self, term: int = 0) -> int:
-        """The term in which this member leads. Raises Unavailable where it does not, or not in `term` (0: any)."""
+        """Return the current term. Raises Unavailable unless this member is the leader in `term` (0 for any term)."""
         state = self._core.state
         if state.role is not Role.LEADER or term not in (0, state.term):
             raise Unavailable("this manager does not lead: only the leader can add and remove managers")
@@ -177,7 +180,7 @@ class RaftMembership:
         return without_member(config, id) if self._can_remove(config, id) else config
 
     def _can_remove(self, config: Config, id: str) -> bool:
-        """True where the rest can go on without `id`, False where a new leader does not know yet. Raises Conflict."""
+        """Return whether a quorum remains without `id`, or False if a new leader cannot know yet. Raises Conflict if it would be lost."""
         left = config.voters - {id}
         if id not in config.voters:
             return True
@@ -194,8 +197,11 @@ class RaftMembership:
 
 
 class LearnerCatchUp:
-    """Whether a learner may become a voter. In rounds (thesis 4.2.1): each lasts until the learner has all that the leader
-    had when the round began; one that is shorter than an election timeout is the last."""
+    """Decides when a learner can be promoted (thesis section 4.2.1).
+
+    A round lasts until the learner has every entry that the leader had at its start. The learner is ready once a round takes less
+    than an election timeout.
+    """
 
     def __init__(self, core: Core, id: str, hearing: ContactTracker) -> None:
         self._state = core.state

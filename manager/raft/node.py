@@ -1,7 +1,6 @@
-"""The driver around the core: it alone knows time, disk, peers and the machine, and carries out each Ready in order.
+"""Drives the Raft core: connects it to the clock, the disk, the transport and the state machine, and processes each `Ready` in order.
 
-Everything that waits goes into one Ready, so into one write and one fdatasync, which run in a thread. What entries mean
-belongs to the machine, how messages travel to the transport, who takes part to membership.py.
+All pending work is batched into one `Ready`, which costs one write and one fdatasync in a background thread.
 """
 
 from __future__ import annotations
@@ -31,9 +30,12 @@ NO_LEADER_MESSAGE = (
 
 
 class RaftOptions(msgspec.Struct, frozen=True):
-    """`tick` in seconds; `patience` in ticks, how long a proposal waits for a quorum; `snapshot_every` and `keep` in
-    entries: how many make a snapshot worth while, how many stay in memory for slow followers. `observe` is told how many
-    seconds each commit took."""
+    """Configures the driver.
+
+    `tick` is in seconds, and `patience` is the number of ticks that a proposal waits for a quorum. A snapshot is taken every
+    `snapshot_every` entries, and `keep` entries stay in memory for slow followers. `observe` receives each commit's duration in
+    seconds.
+    """
 
     tick: float = 0.1
     patience: int = 100
@@ -44,7 +46,7 @@ class RaftOptions(msgspec.Struct, frozen=True):
 
 
 class RaftNode:
-    """One member; `own` is the address that it listens at and its incarnation. `run` is its life, until `stop`."""
+    """Runs one Raft member until `stop` is called. `own` is its address and incarnation."""
 
     def __init__(
         self,
@@ -87,7 +89,7 @@ class RaftNode:
             self.barrier,
         )
 
-    # -- what others call
+    # -- public interface
 
     async def propose(self, data: bytes, *, leading: bool = False) -> int:
         """See Log.propose."""
@@ -109,27 +111,26 @@ class RaftNode:
             raise Unavailable(NO_LEADER_MESSAGE) from None
 
     def set_snapshot_policy(self, every: int, older: int) -> None:
-        """See RaftLog.pace."""
+        """See `RaftLog.set_snapshot_policy`."""
         self._compactor.every = every
         self._storage.set_snapshot_retention(older)
 
     def force_compaction(self) -> None:
-        """See RaftLog.forget."""
+        """See `RaftLog.force_compaction`."""
         self._compactor.force_snapshot = True
         self._wake.set()
 
     def deliver(self, message: Message) -> None:
-        """A peer's message came in."""
+        """Process a message from a peer."""
         if message.to == self._core.state.id:
             self._contacts.record_contact(message.sender)
             try:
                 self._core.step(message)
             except AssertionError as failure:
-                self._failure = failure  # whoever brought the message is not to blame
+                self._failure = failure  # raise it in the driver, not in the transport
             self._wake.set()
 
     def on_disconnect(self, id: str) -> None:
-        """The line from `id` broke."""
         self._core.report_disconnect(id)
 
     def is_leader(self) -> bool:
@@ -142,7 +143,7 @@ class RaftNode:
         await wait_for_condition(self._is_leading if wanted else self._is_following, lambda: self.is_leader() is wanted)
 
     async def wait_until_joined(self, address: str) -> None:
-        """See RaftLog.joined."""
+        """See `RaftLog.wait_until_joined`."""
         await self.membership.wait_until_joined(address)
 
     def stats(self) -> RaftStats:
@@ -167,7 +168,7 @@ class RaftNode:
     # -- the driver
 
     async def run(self) -> None:
-        """Carry out Readys until `stop`. Raises what the disk raises, except that it is full."""
+        """Process Readys until `stop` is called. Raises disk errors other than a full disk."""
         try:
             async with asyncio.TaskGroup() as group:
                 ticker = group.create_task(self._tick())
@@ -208,7 +209,7 @@ class RaftNode:
             self._wake.set()
 
     def _submit_pending(self) -> None:
-        """Give the core what came in meanwhile."""
+        """Pass queued proposals and read requests to the core."""
         state = self._core.state
         self._proposals.fence(state.term if state.role is Role.LEADER else 0)
         if (queued := self._proposals.queued()) and all(
@@ -225,7 +226,7 @@ class RaftNode:
             else:
                 self._transport.send(message)
         if ready.must_persist:
-            await asyncio.sleep(0)  # messages leave first: the others write meanwhile
+            await asyncio.sleep(0)  # flush messages first, so that followers write in parallel
             if not await self._persist(ready):
                 return
         if ready.snapshot is not None:
@@ -235,7 +236,7 @@ class RaftNode:
         for message in ready.replies:
             self._transport.send(message)
         if ready.replies:
-            await asyncio.sleep(0)  # they leave first: somebody waits for them
+            await asyncio.sleep(0)  # flush replies first, since a peer is waiting
         for entry in ready.committed:
             self._apply(entry)
         for read in ready.reads:
@@ -243,7 +244,7 @@ class RaftNode:
         self._barriers.on_applied(self._applied)
 
     async def _persist(self, ready: Ready) -> bool:
-        """Write until it is done: a full disk fails the proposals, and is tried again. False where the end came first."""
+        """Write `ready` to disk. A full disk fails pending proposals, and the write is retried. Return False if the node stops first."""
         while not self._stopping:
             try:
                 await asyncio.get_running_loop().run_in_executor(self._disk, self._storage.save, ready)
@@ -268,7 +269,7 @@ class RaftNode:
                 self._proposals.fail(lost, offered=True)
                 self._barriers.retry()
             self._leader = state.leader
-        # Who leads has seen all that was committed before: loops must not start on an old view.
+        # Report leadership only once all earlier commits are applied, so that control loops never start on a stale view.
         if state.role is Role.LEADER and self._applied >= state.first_index:
             if self._leader_term != state.term:
                 self._leader_term, self._contacts.leader_since = state.term, self._contacts.now

@@ -1,4 +1,4 @@
-"""What a member can be measured by, for metrics."""
+"""Defines the statistics that a Raft member exports as metrics."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import msgspec
 
 
 class RaftStats(msgspec.Struct, frozen=True):
-    """Indices of entries; `snapshot` is that of the newest one, `waiting` counts proposals, sizes are in bytes on disk.
+    """Reports a member's status. `commit`, `applied`, `last` and `snapshot` are log indices, and sizes are bytes on disk.
 
-    `leads`: this member in `term`.
+    `leads` is true if this member is the leader in `term`, and `waiting` counts pending proposals.
     """
 
     leader: str

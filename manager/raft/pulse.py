@@ -1,4 +1,4 @@
-"""A beat that tasks wait for, each time anew: "something moved, look again"."""
+"""Provides an edge-triggered notification that wakes all current waiters, so that they can recheck a condition."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ class Pulse:
         self._close_error: Exception | None = None
 
     async def wait(self) -> None:
-        """Until the next beat. Raises what `close` was given."""
+        """Wait for the next `notify_all`. Raises the error passed to `close`."""
         if self._close_error is not None:
             raise self._close_error
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -25,7 +25,7 @@ class Pulse:
                 future.set_result(None)
 
     def close(self, error: Exception) -> None:
-        """There will be no more beats: all that wait, now or later, get `error`."""
+        """Fail all current and future waiters with `error`."""
         self._close_error = error
         waiting, self._waiters = self._waiters, []
         for future in waiting:

@@ -1,8 +1,9 @@
-"""Encryption at rest: what a member writes to its disk is sealed with AES-256-GCM by its own key.
+"""Encrypts a member's Raft files at rest with AES-256-GCM.
 
-Each file has a key of its own, derived (HKDF-SHA-256) from the member's key and the file's random salt, and each record a
-random 96-bit nonce: no nonce comes twice under one key, whatever is cut off, written again or restored from a backup. A
-record is bound to its place in its file. Lengths and CRCs stay in the clear: a torn end is told from damage without a key.
+Each file's key is derived with HKDF-SHA-256 from the member's key and a random salt, and each record has a random 96-bit nonce.
+Nonces therefore do not repeat under one key, even after truncation, rewriting or a restore from backup. A record is authenticated
+together with its position in the file. Lengths and CRCs are not encrypted, so a torn write can be distinguished from corruption
+without the key.
 """
 
 from __future__ import annotations
@@ -18,30 +19,30 @@ from typing import Protocol
 from common.errors import ShoalError
 
 _MAGIC = b"SHK1"
-_HEADER = struct.Struct("<4s8s16sI")  # magic, id of the member's key, salt, CRC-32 of what is before it
+_HEADER = struct.Struct("<4s8s16sI")  # magic, key ID, salt, CRC-32 of the preceding fields
 _NONCE_SIZE = 12
 CIPHER_HEADER_SIZE = _HEADER.size
 
 
 class FileCipher(Protocol):
-    """How one file is sealed. `header` comes first in the file; `key_id` is that of the member's key."""
+    """Encrypts the records of one file. `header` is written at the start of the file, and `key_id` identifies the member's key."""
 
     header: bytes
     key_id: bytes
 
     def encrypt(self, place: int, data: bytes) -> bytes:
-        """`data`, sealed for `place`."""
+        """Encrypt `data`, binding it to the position `place`."""
 
     def decrypt(self, place: int, data: bytes | memoryview) -> bytes | memoryview:
-        """The reverse. Raises Altered."""
+        """Decrypt the record at position `place`. Raises DecryptionError."""
 
 
 class DecryptionError(Exception):
-    """Sealed data is not what was written at its place."""
+    """Raised when encrypted data differs from what was written at its position."""
 
 
 class NullCipher:
-    """For files that are not sealed."""
+    """Passes data through unchanged, for unencrypted files."""
 
     header = b""
     key_id = b""
@@ -55,7 +56,7 @@ class NullCipher:
 
 class AesFileCipher:
     def __init__(self, key: bytes, salt: bytes) -> None:
-        # Imported with the first use: a node that is alone seals no log, and does without their 7 MB.
+        # Imported lazily: a standalone node does not encrypt its log, and saves 7 MB.
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
         from cryptography.hazmat.primitives.hashes import SHA256
         from cryptography.hazmat.primitives.kdf.hkdf import HKDF
@@ -79,19 +80,21 @@ class AesFileCipher:
 
 
 class Keyring:
-    """A member's keys, 32 bytes each: the first seals new files, the others open older ones. Without any, new files are
-    in the clear."""
+    """Holds a member's 32-byte keys. The first encrypts new files, and the rest decrypt older ones. Without keys, files are plaintext."""
 
     def __init__(self, keys: Sequence[bytes] = ()) -> None:
         self._keys = {key_id(key): key for key in keys}
         self.current_key_id = key_id(keys[0]) if keys else b""
 
     def new_cipher(self) -> FileCipher:
-        """For a file that begins now."""
+        """Return a cipher for a new file."""
         return AesFileCipher(self._keys[self.current_key_id], os.urandom(16)) if self.current_key_id else NullCipher()
 
     def cipher_from_header(self, start: bytes | memoryview, path: Path) -> FileCipher | None:
-        """That of the file which begins with `start`; None where its header is torn. Raises ShoalError without its key."""
+        """Return the cipher of the file that starts with `start`, or None if its header is torn.
+
+        Raises ShoalError if the key is missing.
+        """
         if not _MAGIC.startswith(start[: len(_MAGIC)]):
             return NullCipher()
         if (
@@ -110,5 +113,5 @@ class Keyring:
 
 
 def key_id(key: bytes) -> bytes:
-    """Tells keys apart, and nothing of the key."""
+    """Return an identifier that reveals nothing about the key."""
     return hashlib.sha256(b"shoal raft key" + key).digest()[:8]

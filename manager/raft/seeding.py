@@ -1,7 +1,7 @@
-"""A Raft log that begins with the state of another log: each manager that has that state makes its own member of the group.
+"""Seeds a Raft log with the state of another log, after a migration or a restore.
 
-They all write the same: one snapshot, and a first configuration that names them all. Incarnations follow from the move, so each
-knows the others' before it met them; a disk that is lost later gets another one, as ever.
+Every manager independently writes the same snapshot and initial configuration. Incarnations are derived from the migration token,
+so each member knows the others' in advance. A disk that is lost later gets a new incarnation as usual.
 """
 
 from __future__ import annotations
@@ -27,8 +27,10 @@ def seed_raft_log(
     state: bytes,
     keys: Sequence[bytes] = (),
 ) -> None:
-    """Make the log of `member` in `folder`, where another one would be of a former time. `members`: the first voters and
-    where they listen. Does nothing where this was done before."""
+    """Create the log of `member` in `folder`, replacing any older log. Idempotent.
+
+    `members` maps the initial voters to their addresses.
+    """
     incarnations = {id: _derive_incarnation(token, id) for id in members}
     if _read_incarnation(folder) == incarnations[member]:
         return
@@ -44,12 +46,12 @@ def seed_raft_log(
 
 
 def staged_log_path(folder: Path, key: bytes) -> Path:
-    """Where a log waits that is sealed with `key`, until the member that has this key takes it on (`adopt`)."""
+    """Return the staging directory for a log encrypted with `key`. See `activate_staged_log`."""
     return folder.with_name(f"{folder.name}.{hashlib.sha256(key).hexdigest()[:16]}")
 
 
 def activate_staged_log(folder: Path, keys: Sequence[bytes]) -> None:
-    """Take on the log that waits for these keys, in place of what is in `folder`; nothing where none waits."""
+    """Replace the log in `folder` with the one staged for these keys, if there is one."""
     waiting = staged_log_path(folder, keys[0]) if keys else None
     if waiting is not None and waiting.exists():
         shutil.rmtree(folder, ignore_errors=True)
@@ -58,7 +60,7 @@ def activate_staged_log(folder: Path, keys: Sequence[bytes]) -> None:
 
 
 def remove_staged_logs(folder: Path) -> None:
-    """Logs that were made ready for a life that never began."""
+    """Delete staged logs that were never activated."""
     for path in folder.parent.glob(f"{folder.name}.*"):
         shutil.rmtree(path, ignore_errors=True)
 

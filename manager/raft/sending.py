@@ -1,4 +1,4 @@
-"""Snapshots on their way to followers: each is read and sent by a task of its own, so that nothing waits behind it."""
+"""Sends snapshots to followers, each in a separate task so that it blocks nothing else."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from manager.raft.transport import Transport
 
 
 class SnapshotSender:
-    """`wake` tells the driver that the core has news."""
+    """Runs snapshot transfers. `wake` notifies the driver when one finishes."""
 
     def __init__(self, core: Core, storage: Storage, transport: Transport, wake: Callable[[], None]) -> None:
         self._core = core
@@ -24,7 +24,7 @@ class SnapshotSender:
         self._transfers: dict[str, asyncio.Task[None]] = {}
 
     def start(self, group: asyncio.TaskGroup, message: InstallSnapshot) -> None:
-        """Send the newest snapshot to where `message`, which has no data, should go; once at a time for each member."""
+        """Send the newest snapshot to `message.to`, unless a transfer to that member is already in progress."""
         if message.to not in self._transfers:
             self._transfers[message.to] = group.create_task(self._send(message), name=f"snapshot for {message.to}")
 

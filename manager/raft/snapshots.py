@@ -1,8 +1,10 @@
-"""Snapshot files: the state after one entry, written aside, synced, then renamed; CRCs tell whether one is whole.
+"""Reads and writes snapshot files, which are checksummed, written to a temporary file, synced and then renamed.
 
-File: [magic, CRC-32 of the seal's header][that header][frames]. A frame is [length, CRC-32 of length and payload][payload]:
-first the Snapshot without its data as MessagePack, then the data in pieces, then an empty one; each payload is sealed where
-the member has a key (sealing.py). A new file is durable before an older one is removed.
+    file:   [magic, CRC-32 of the cipher header][cipher header][frames]
+    frame:  [length, CRC-32 of length and payload][payload]
+
+The first frame is the `Snapshot` without data, as MessagePack. The data follows in chunks, and an empty frame ends the file.
+Payloads are encrypted if the member has a key (manager/raft/sealing.py). A new file is durable before an older one is removed.
 """
 
 from __future__ import annotations
@@ -21,8 +23,8 @@ from common.errors import NoSpace, ShoalError
 from manager.raft.core import Snapshot
 from manager.raft.sealing import CIPHER_HEADER_SIZE, DecryptionError, FileCipher, Keyring
 
-CHUNK_SIZE = 1 << 20  # bytes of data in a frame
-_MAGIC, _LEGACY_MAGIC = b"SHS2", b"SHS1"  # the former: [magic, CRC-32 of the rest][whole Snapshot as MessagePack]
+CHUNK_SIZE = 1 << 20  # bytes of data per frame
+_MAGIC, _LEGACY_MAGIC = b"SHS2", b"SHS1"  # legacy format: [magic, CRC-32 of the rest][Snapshot as MessagePack]
 _FILE_HEADER = struct.Struct("<4sI")
 _FRAME_HEADER = struct.Struct("<II")
 _encode = msgspec.msgpack.Encoder(order="deterministic").encode
@@ -30,49 +32,49 @@ _decode = msgspec.msgpack.Decoder(Snapshot).decode
 
 
 class SnapshotFiles:
-    """All methods block."""
+    """Manages a directory of snapshots. All methods block."""
 
     def __init__(self, folder: Path, keyring: Keyring) -> None:
         self._folder = folder
         self._keyring = keyring
-        self._key_id = keyring.current_key_id  # that of the newest one
-        self._rekeyed = False  # since older ones were deleted
-        self.retain_count = 0  # older ones that stay beside the newest
-        self.total_bytes = 0  # bytes on disk
+        self._key_id = keyring.current_key_id  # of the newest snapshot
+        self._rekeyed = False  # the key changed since the last prune
+        self.retain_count = 0  # older snapshots to retain
+        self.total_bytes = 0
 
     def prepare_directory(self) -> None:
-        """Make the folder, and remove what a killed process left half written."""
+        """Create the directory and remove partial files left by a crash."""
         self._folder.mkdir(parents=True, exist_ok=True)
         for aside in self._folder.glob("*.tmp"):
             aside.unlink()
         self._update_total_bytes()
 
     def load(self) -> Snapshot | None:
-        """The newest snapshot, None where there is none yet. Raises ShoalError where it is damaged."""
+        """Return the newest snapshot, or None if there is none. Raises ShoalError if it is corrupt."""
         if not any(self._folder.glob("*.snap")):
             return None
         snapshot, pieces = self.open()
         return msgspec.structs.replace(snapshot, data=b"".join(pieces))
 
     def open(self) -> tuple[Snapshot, Iterator[bytes]]:
-        """The newest snapshot without its data, and that in pieces. Both raise ShoalError where the file is damaged."""
+        """Return the newest snapshot's metadata and an iterator over its data. Both steps raise ShoalError if the file is corrupt."""
         while True:
             path = max(self._folder.glob("*.snap"))
             try:
                 pieces = self._read_chunks(path.open("rb"), path)
             except FileNotFoundError:
-                continue  # a newer one took its place just now
+                continue  # just replaced by a newer snapshot
             return _decode(next(pieces)), pieces
 
     def _read_chunks(self, file: BinaryIO, path: Path) -> Iterator[bytes]:
-        """The Snapshot without its data, then that."""
+        """Yield the encoded metadata, then the data in chunks."""
         with file:
             magic, crc = _FILE_HEADER.unpack(file.read(_FILE_HEADER.size).ljust(_FILE_HEADER.size))
             if magic == _LEGACY_MAGIC:
                 self._key_id = b""
                 yield from _read_legacy_format(file.read(), crc, path)
                 return
-            # A file in the clear has its first frame where the others have the seal's header, of which the CRC speaks.
+            # A plaintext file has no cipher header, so its header CRC is 0.
             seal = self._keyring.cipher_from_header(file.read(CIPHER_HEADER_SIZE) if crc else b"", path)
             if magic != _MAGIC or seal is None or crc != zlib.crc32(seal.header):
                 raise _corruption_error(path)
@@ -80,7 +82,7 @@ class SnapshotFiles:
             yield from _read_frames(file, seal, path)
 
     def save(self, snapshot: Snapshot) -> None:
-        """Make `snapshot` durable. Raises NoSpace."""
+        """Write `snapshot` durably. Raises NoSpace."""
         path = self._folder / f"{snapshot.index:016x}.snap"
         aside = path.with_suffix(".tmp")
         seal = self._keyring.new_cipher()
@@ -102,11 +104,11 @@ class SnapshotFiles:
 
     @property
     def needs_rekey(self) -> bool:
-        """Whether another key seals new snapshots than the newest one."""
+        """Return whether the newest snapshot was written with a key other than the current one."""
         return self._key_id != self._keyring.current_key_id
 
     def prune(self, index: int) -> None:
-        """Delete snapshots older than the one at `index`, but for those that are to stay; by another key none does."""
+        """Delete snapshots older than `index`, except for `retain_count` of them. After a key change, none is retained."""
         older = sorted(path for path in self._folder.glob("*.snap") if int(path.stem, 16) < index)
         kept = 0 if self._rekeyed else self.retain_count
         for path in older[: max(len(older) - kept, 0)]:
@@ -136,7 +138,7 @@ def _write_frame(file: BinaryIO, payload: bytes) -> None:
 
 
 def _read_frames(file: BinaryIO, seal: FileCipher, path: Path) -> Iterator[bytes]:
-    """The payloads up to the empty one."""
+    """Yield the payloads up to the terminating empty frame."""
     place = 0
     while payload := _read_frame(file, seal, place, path):
         yield payload

@@ -1,7 +1,7 @@
-"""All that one member keeps on disk: snapshots and the write-ahead log, and how the two fit together.
+"""Combines a member's snapshots and write-ahead log into its durable storage.
 
-Order is everything: a snapshot is durable before the log forgets what it covers; a crash between the two leaves both,
-and loading sorts it out.
+A snapshot is always durable before the log discards the entries that it covers. A crash between the two steps leaves both, and
+`load` reconciles them.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from manager.raft.wal import Record, Wal
 
 
 class Storage:
-    """`open` comes first, then `load`. All methods block: call them off the event loop."""
+    """Manages one Raft data directory. Call `open`, then `load`. All methods block, so call them off the event loop."""
 
     def __init__(self, folder: Path, keys: Sequence[bytes] = ()) -> None:
-        """The first of `keys` seals what is written, the others open what was written before."""
+        """The first of `keys` encrypts new files, and the rest decrypt older ones."""
         keyring = Keyring(keys)
         self._folder = folder
         self._wal = Wal(folder / "wal", keyring)
@@ -35,8 +35,10 @@ class Storage:
         self.incarnation = ""
 
     def open(self) -> str:
-        """Keep other processes away; the incarnation of what is on disk: a new one for an empty folder, "" where it is older
-        than incarnations are. Raises Conflict where another process uses the folder."""
+        """Lock the directory and return its incarnation. Raises Conflict if another process holds the lock.
+
+        An empty directory gets a new incarnation, and one that predates incarnations returns "".
+        """
         self._lock_directory()
         path = self._folder / "birth"
         if path.exists():
@@ -46,8 +48,10 @@ class Storage:
         return self.incarnation
 
     def load(self, bootstrap: Config) -> PersistedState:
-        """What was durable when the last process ended. A new member starts with the configuration `bootstrap` (empty
-        where it waits for a leader to add it). Raises ShoalError where the files are damaged."""
+        """Load the durable state. Raises ShoalError if the files are corrupt.
+
+        A new member starts with the configuration `bootstrap`, which is empty if it waits for a leader to add it.
+        """
         self._snapshots.prepare_directory()
         snapshot = self._snapshots.load()
         if snapshot is None:
@@ -64,8 +68,10 @@ class Storage:
         return PersistedState(self._hard_state, snapshot, [entry for entry in entries if entry.index > snapshot.index])
 
     def force_new_cluster(self, durable: PersistedState, member: str, address: str) -> PersistedState:
-        """Make `member` the only one, in a new life that the former others do not know, and all that is in its log
-        committed: any of it may have been acknowledged."""
+        """Make `member` the only member, under a new incarnation that its former peers do not know.
+
+        The whole log is committed, because any entry in it may have been acknowledged.
+        """
         self._create_incarnation()
         last = durable.entries[-1].index if durable.entries else durable.snapshot.index
         config = Config(frozenset([member]), addresses={member: address}, incarnations={member: self.incarnation})
@@ -76,7 +82,7 @@ class Storage:
         return PersistedState(hard_state, durable.snapshot, [*durable.entries, entry])
 
     def save(self, ready: Ready) -> None:
-        """Make a Ready durable. Raises NoSpace with nothing of it written, except perhaps its snapshot."""
+        """Write `ready` durably. Raises NoSpace with nothing written, except possibly the snapshot."""
         reset = -1
         if ready.snapshot is not None:
             self._snapshots.save(ready.snapshot)
@@ -89,15 +95,15 @@ class Storage:
             self._prune(ready.snapshot.index)
 
     def save_snapshot(self, snapshot: Snapshot) -> None:
-        """Make this member's own snapshot durable. May run beside `save`; `compact` follows."""
+        """Write a locally taken snapshot durably. May run concurrently with `save`. Call `compact` afterward."""
         self._snapshots.save(snapshot)
 
     def set_snapshot_retention(self, older: int) -> None:
-        """Let so many snapshots stay beside the newest one."""
+        """Set how many snapshots to retain in addition to the newest."""
         self._snapshots.retain_count = older
 
     def compact(self, index: int) -> None:
-        """The snapshot at `index` is durable: let go of what it covers."""
+        """Delete the segments and snapshots that the durable snapshot at `index` supersedes."""
         self._wal.roll(self._hard_state)
         self._prune(index)
 
@@ -108,12 +114,12 @@ class Storage:
             self._lock_fd = -1
 
     def open_snapshot(self) -> tuple[Snapshot, Iterator[bytes]]:
-        """The newest snapshot without its data, and that in pieces, for a follower that needs it."""
+        """Return the newest snapshot's metadata and an iterator over its data, for sending to a follower."""
         return self._snapshots.open()
 
     @property
     def needs_rekey(self) -> bool:
-        """Whether anything here is sealed with another key than the present one: a new snapshot would let it go."""
+        """Return whether any file uses a key other than the current one. A new snapshot would replace such files."""
         return self._wal.needs_rekey or self._snapshots.needs_rekey
 
     @property
@@ -160,7 +166,7 @@ def _replay(entries: list[Entry], record: Record, folder: Path) -> None:
 
 
 def _is_log_superseded(snapshot: Snapshot, entries: list[Entry], folder: Path) -> bool:
-    """True where the log ends before `snapshot` or disagrees with it: that came from a leader just before a crash."""
+    """Return whether the log ends before `snapshot` or conflicts with it, as after a crash while installing a leader's snapshot."""
     if not entries:
         return False
     before = snapshot.index - entries[0].index

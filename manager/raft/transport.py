@@ -1,4 +1,4 @@
-"""The boundary between a member and its peers: messages may be lost, doubled and reordered; they are never waited for."""
+"""Defines the transport between Raft members. Messages may be lost, duplicated or reordered, and sending never blocks."""
 
 from __future__ import annotations
 
@@ -14,22 +14,24 @@ class Transport(Protocol):
     def run(
         self, incarnation: str, deliver: Callable[[Message], None], lost: Callable[[str], None]
     ) -> AbstractAsyncContextManager[None]:
-        """Carry messages as long as the context is open, and `deliver` what is for this member in this life (`incarnation`);
-        `lost` is told of members whose line to this one broke."""
+        """Exchange messages while the context is open.
+
+        `deliver` receives the messages addressed to this member and `incarnation`. `lost` receives the ID of a peer whose
+        connection broke.
+        """
 
     def update_members(self, config: Config) -> None:
-        """These are the members now, and this is where they listen."""
+        """Set the current members and their addresses."""
 
     def send(self, message: Message) -> None:
-        """Pass `message` on to `message.to`, or drop it; never waits."""
+        """Send `message` to `message.to` or drop it, without blocking."""
 
     async def send_snapshot(self, message: InstallSnapshot, data: Iterator[bytes]) -> None:
-        """Pass on `message`, whose snapshot has no data, with `data`, which may block; returns once it was delivered.
-        Raises Unavailable where it was not."""
+        """Send `message` followed by the snapshot's `data`, which may block when iterated. Raises Unavailable unless it was delivered."""
 
 
 class NullTransport:
-    """For a group of one, which has nobody to talk to."""
+    """A transport for a single-member group, which has no peers."""
 
     def run(
         self, incarnation: str, deliver: Callable[[Message], None], lost: Callable[[str], None]

@@ -1,7 +1,6 @@
-"""Who waits for what in a member: proposals for their entry to be applied, readers for an index to be applied.
+"""Tracks the callers that wait on a Raft member: proposals wait for their entry to be applied, and reads for their read index.
 
-Entries carry their proposer's token and number in front of the data, so that the proposer recognises its own, on
-whichever member it proposed.
+Each entry is prefixed with its proposer's token and sequence number, so the proposer recognizes it even if it was forwarded.
 """
 
 from __future__ import annotations
@@ -15,29 +14,31 @@ from common.errors import ShoalError, TooLarge, Unavailable
 from manager.store.log import not_leader_error
 
 _HEADER = struct.Struct("<8sQ")
-MAX_BATCH_BYTES = 1 << 20  # bytes of proposals that travel in one message
-MAX_PENDING_PROPOSALS = 10_000  # proposals that may wait at once
-MAX_PROPOSAL_BYTES = (
-    32 << 20
-)  # bytes of a proposal: heartbeats wait behind it, and a leader that is not heard is replaced
-Proposal = tuple[int, float, asyncio.Future[int]]  # deadline in ticks, when it began, what its proposer waits for
+MAX_BATCH_BYTES = 1 << 20  # of proposals per message
+MAX_PENDING_PROPOSALS = 10_000
+MAX_PROPOSAL_BYTES = 32 << 20  # a larger entry could delay heartbeats enough to trigger an election
+Proposal = tuple[int, float, asyncio.Future[int]]  # deadline in ticks, start time, result
 
 
 class PendingProposals:
-    """Futures of proposals by number; each resolves to the index of its entry, or to why it did nothing."""
+    """Holds a future for each pending proposal, which resolves to the entry's index or to the error that rejected it."""
 
     def __init__(self, observe: Callable[[float], None]) -> None:
-        """`observe` is told how many seconds passed until each proposal was applied."""
+        """Report to `observe` how many seconds each proposal takes to be applied."""
         self._observe = observe
         self._token = secrets.token_bytes(8)
         self._sequence = 0
         self._pending: dict[int, Proposal] = {}
-        self._queue: dict[int, bytes] = {}  # not offered to a leader yet
-        self._fenced: dict[int, int] = {}  # of these, the ones that only this member may take, and in which term
+        self._queue: dict[int, bytes] = {}  # not yet submitted to a leader
+        self._fenced: dict[int, int] = {}  # queued leader-only proposals → required term
 
     def add(self, data: bytes, deadline: int, term: int = 0) -> asyncio.Future[int]:
-        """Queue `data`; its future fails at tick `deadline`. A `term` fences it: see `fence`. Raises Unavailable where
-        too many wait, TooLarge."""
+        """Queue `data` and return a future that fails at tick `deadline`.
+
+        A nonzero `term` restricts it to that term (see `fence`).
+
+        Raises TooLarge, or Unavailable if too many proposals are pending.
+        """
         if len(data) > MAX_PROPOSAL_BYTES:
             raise TooLarge(
                 f"a change of {len(data) >> 20} MiB is too large: the managers agree on {MAX_PROPOSAL_BYTES >> 20} at once"
@@ -54,7 +55,7 @@ class PendingProposals:
         return future
 
     def fence(self, term: int) -> None:
-        """This member leads in `term` (0: not at all): fail what is queued for its leadership in another."""
+        """Fail queued leader-only proposals of other terms. `term` is this member's term as leader, or 0 if it is not the leader."""
         for number in [number for number, wanted in self._fenced.items() if wanted != term]:
             del self._fenced[number]
             self._queue.pop(number, None)
@@ -63,15 +64,14 @@ class PendingProposals:
 
     @property
     def count(self) -> int:
-        """How many wait."""
         return len(self._pending)
 
     def queued(self) -> list[bytes]:
-        """The entries that nobody has taken yet."""
+        """Return the entries that have not been submitted to a leader."""
         return list(self._queue.values())
 
     def mark_submitted(self) -> None:
-        """A leader took all that was queued."""
+        """Record that all queued entries were submitted to a leader."""
         self._queue.clear()
         self._fenced.clear()
 
@@ -89,7 +89,7 @@ class PendingProposals:
             future.set_exception(error)
 
     def expire(self, now: int) -> None:
-        """Fail what waited until tick `now`; deadlines were given in order."""
+        """Fail the proposals whose deadline has passed at tick `now`. Relies on deadlines being added in order."""
         while self._pending:
             number, (deadline, _, future) = next(iter(self._pending.items()))
             if deadline > now:
@@ -100,7 +100,7 @@ class PendingProposals:
             _fail(future, Unavailable("no quorum of managers took the change in time; it may still commit later"))
 
     def fail(self, error: ShoalError, *, offered: bool = False) -> None:
-        """Fail everything that waits, or only what was offered to a leader."""
+        """Fail all pending proposals or, with `offered`, only those already submitted to a leader."""
         for number in [number for number in self._pending if not (offered and number in self._queue)]:
             self._queue.pop(number, None)
             self._fenced.pop(number, None)
@@ -108,7 +108,7 @@ class PendingProposals:
 
 
 def split_into_batches(entries: Iterable[bytes]) -> Iterator[list[bytes]]:
-    """The same in pieces that go into one message each: a follower passes on what waits."""
+    """Split entries into batches that each fit in one message to the leader."""
     batch: list[bytes] = []
     size = 0
     for entry in entries:
@@ -121,7 +121,7 @@ def split_into_batches(entries: Iterable[bytes]) -> Iterator[list[bytes]]:
 
 
 class PendingReads:
-    """Readers: first they wait for a ticket's index, then for that index to be applied."""
+    """Tracks linearizable reads, which wait first for a read index and then for that index to be applied."""
 
     def __init__(self) -> None:
         self._ticket = 0
@@ -135,7 +135,7 @@ class PendingReads:
         return future
 
     def issue_ticket(self) -> int:
-        """A ticket for all that wait without one; 0 where there are none."""
+        """Assign one ticket to all reads that lack one and return it, or 0 if there are none."""
         if not self._unsent:
             return 0
         self._ticket += 1
@@ -155,7 +155,7 @@ class PendingReads:
                 future.set_result(None)
 
     def retry(self) -> None:
-        """The leader that was asked is gone: ask anew."""
+        """Requeue the reads that have no read index yet, for example after a leader change."""
         asked, self._awaiting_index = self._awaiting_index, {}
         self._unsent.extend(future for futures in asked.values() for future in futures if not future.done())
 
@@ -168,7 +168,7 @@ class PendingReads:
 
 
 def strip_proposal_header(entry: bytes) -> bytes:
-    """The data that was proposed."""
+    """Strip the proposer's header from an entry."""
     return entry[_HEADER.size :]
 
 

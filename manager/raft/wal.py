@@ -1,10 +1,11 @@
-"""The write-ahead log: what a member must not forget, in records that are durable before anybody is answered.
+"""Implements the write-ahead log, whose records are durable before the member sends any reply.
 
-A record is [magic, length, CRC-32 of length and payload][payload]; its payload is a Record as MessagePack, sealed where
-the member has a key (sealing.py): the segment then begins with the seal's header. One append is one write and one
-fdatasync. Segments are numbered files; only the end of the last one can be torn, and is cut off when the log is opened.
-Damage anywhere else is refused: cutting there would forget what was acknowledged.
-Which snapshot the entries follow is storage.py's knowledge.
+A record is [magic, length, CRC-32 of length and payload][payload], and the payload is a `Record` as MessagePack. If the member
+has a key, payloads are encrypted and the segment starts with a cipher header (manager/raft/sealing.py). Each append is one write
+and one fdatasync.
+
+Segments are numbered files. Only the tail of the last one can be torn, and it is truncated on open. Corruption anywhere else is
+an error, because truncating there would lose acknowledged entries. manager/raft/storage.py relates the entries to snapshots.
 """
 
 from __future__ import annotations
@@ -23,14 +24,17 @@ from common.errors import NoSpace, ShoalError
 from manager.raft.core import Entry, HardState
 from manager.raft.sealing import CIPHER_HEADER_SIZE, DecryptionError, FileCipher, Keyring, NullCipher
 
-SEGMENT_SIZE = 16 << 20  # bytes after which the next segment begins
+SEGMENT_SIZE = 16 << 20  # bytes, after which a new segment starts
 _MAGIC = b"SHW1"
 _HEADER = struct.Struct("<4sII")
 
 
 class Record(msgspec.Struct, frozen=True, array_like=True):
-    """`entries` replace all from the first one's index on. `reset`: the log starts anew behind a snapshot at this index.
-    `cut`: before that, all behind this index is forgotten."""
+    """Holds one WAL write. `entries` overwrite the log from their first index.
+
+    Before that, `reset` restarts the log after a snapshot at that index, and `cut` truncates it after that index. -1 disables
+    either.
+    """
 
     hard_state: HardState
     entries: list[Entry] = []
@@ -43,7 +47,7 @@ _decode = msgspec.msgpack.Decoder(Record).decode
 
 
 class Segment(NamedTuple):
-    """`last` is the highest entry index in it."""
+    """Describes a closed segment. `last` is its highest entry index."""
 
     path: Path
     last: int
@@ -52,7 +56,7 @@ class Segment(NamedTuple):
 
 
 class Wal:
-    """Open by `read_all`, which must be exhausted before the first append. All methods block."""
+    """Manages the WAL segments. Exhaust `read_all` to open the log before the first append. All methods block."""
 
     def __init__(self, folder: Path, keyring: Keyring) -> None:
         self._folder = folder
@@ -66,17 +70,16 @@ class Wal:
 
     @property
     def size(self) -> int:
-        """Bytes in the segment that is written to."""
+        """Return the size of the open segment in bytes."""
         return self._size
 
     @property
     def total_bytes(self) -> int:
-        """Bytes in all segments."""
         return self._size + sum(segment.size for segment in self._closed_segments)
 
     @property
     def needs_rekey(self) -> bool:
-        """Whether another key seals new segments than the open one, or any."""
+        """Return whether any segment uses a key other than the current one."""
         return any(
             id != self._keyring.current_key_id
             for id in (self._cipher.key_id, *(old.key_id for old in self._closed_segments))
@@ -84,11 +87,11 @@ class Wal:
 
     @property
     def should_roll(self) -> bool:
-        """Whether the next segment should begin."""
+        """Return whether the open segment is full or uses an old key."""
         return self._size > SEGMENT_SIZE or self._cipher.key_id != self._keyring.current_key_id
 
     def read_all(self) -> Iterator[Record]:
-        """Every record in order. Cuts a torn end off, raises ShoalError on damage before it."""
+        """Yield every record in order, truncating a torn tail. Raises ShoalError on corruption before the tail."""
         self._folder.mkdir(parents=True, exist_ok=True)
         segments = sorted(self._folder.glob("*.wal"))
         self._check_contiguous(segments)
@@ -107,7 +110,7 @@ class Wal:
         self._reopen(segments)
 
     def append(self, record: Record) -> None:
-        """Make `record` durable. Raises NoSpace with nothing written; after any other OSError the log is unusable."""
+        """Write `record` durably. Raises NoSpace with nothing written. After any other OSError, the log is unusable."""
         data = _pack(record, self._cipher, self._size)
         try:
             with translate_disk_full(self._folder):
@@ -120,7 +123,7 @@ class Wal:
         self._track_last_index(record)
 
     def roll(self, hard_state: HardState) -> None:
-        """Begin the next segment, which repeats the hard state so that older segments can go. Raises NoSpace."""
+        """Start a new segment, repeating the hard state so that older segments can be deleted. Raises NoSpace."""
         path = self._path(self._segment_number + 1)
         fd, seal = _create_segment(path), self._keyring.new_cipher()
         data = seal.header + _pack(Record(hard_state), seal, len(seal.header))
@@ -141,7 +144,7 @@ class Wal:
         self._cipher = seal
 
     def prune(self, index: int) -> None:
-        """Delete the oldest segments that hold no entry behind `index`."""
+        """Delete the oldest segments that contain no entry after `index`."""
         while self._closed_segments and self._closed_segments[0].last <= index:
             self._closed_segments.pop(0).path.unlink()
 
@@ -206,7 +209,7 @@ def _pack(record: Record, seal: FileCipher, at: int) -> bytes:
 
 
 def _record_at(data: memoryview, at: int) -> tuple[memoryview, int] | None:
-    """The payload of the record at `at` and where it ends; None where there is no whole, sound record."""
+    """Return the payload and end offset of the record at `at`, or None if it is incomplete or corrupt."""
     start = at + _HEADER.size
     if start > len(data):
         return None
@@ -218,7 +221,7 @@ def _record_at(data: memoryview, at: int) -> tuple[memoryview, int] | None:
 
 
 def _read_records(data: bytes, seal: FileCipher, path: Path) -> Iterator[tuple[Record, int]]:
-    """The records from the start of a segment with the end of each, up to the first that is not sound."""
+    """Yield each record of a segment with its end offset, stopping at the first invalid one."""
     view, at = memoryview(data), len(seal.header)
     while (found := _record_at(view, at)) is not None:
         try:

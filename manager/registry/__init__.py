@@ -1,2 +1,4 @@
-"""The cluster's registry as the managers have it: what is in which repository, and which nodes keep its bytes. Pure functions of
-a view; manager/api/registry.py asks them, manager/loops/copies.py follows what changed."""
+"""Manages the metadata of the built-in registry: the contents of each repository, and which nodes store the data.
+
+Everything here is a pure function of a view. The callers are manager/api/registry.py and the loops in manager/loops/copies.py.
+"""

@@ -1,4 +1,4 @@
-"""What putting into the registry and deleting from it changes in the store."""
+"""Computes the store changes for registry pushes, mounts and deletes."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def put_blob(view: View, given: PutBlob) -> Sequence[Change]:
 
 
 def mount_blob(view: View, given: MountBlob) -> tuple[Sequence[Change], Blob | None]:
-    """None where the source has no such blob."""
+    """Mount a blob from another repository. The returned blob is None if the source does not have it."""
     found = view.find(RegistryBlob, "digest", given.digest)
     source = next((blob for blob in found if given.source in ("", blob.repository)), None)
     if source is None:
@@ -57,7 +57,7 @@ def put_manifest(view: View, given: PutManifest) -> tuple[Sequence[Change], Miss
 
 
 def check_tag_ownership(view: View, given: PutManifest) -> None:
-    """What a worker may push: new tags, and those that it pushed itself. Raises Forbidden."""
+    """Raise Forbidden if a worker's push would overwrite a tag that another existing node pushed."""
     for name in given.tags:
         tag = view.get(RegistryTag, tag_id(given.repository, name))
         if tag is None or tag.digest == given.manifest.digest or tag.node in ("", given.node_id):
@@ -71,7 +71,7 @@ def check_tag_ownership(view: View, given: PutManifest) -> None:
 
 
 def record_holder(view: View, node_id: str, blobs: Iterable[Blob]) -> Iterator[Change]:
-    """The node has them durably."""
+    """Record that the node has stored these blobs durably."""
     for blob in blobs:
         content = view.get(RegistryContent, blob.content_digest) or RegistryContent(
             id=blob.content_digest, size=blob.size
@@ -81,7 +81,7 @@ def record_holder(view: View, node_id: str, blobs: Iterable[Blob]) -> Iterator[C
 
 
 def record_fetched_blobs(view: View, given: HeldContent) -> Sequence[Change]:
-    """What a node has fetched because it is wanted there."""
+    """Record the blobs that a node has fetched, ignoring those that are not assigned to it."""
     wanted = [view.get(RegistryContent, digest) for digest in given.digests]
     blobs = [Blob(digest=c.id, size=c.size) for c in wanted if c is not None and given.node_id in c.wanted]
     return [*record_holder(view, given.node_id, blobs)]
@@ -101,7 +101,7 @@ def delete_reference(view: View, given: DeleteRequest) -> tuple[Sequence[Change]
 
 
 def delete_manifests(view: View, *manifests: RegistryManifest) -> Iterator[Change]:
-    """Manifests go, with the tags that mean them; blobs that only they named are idle from now on."""
+    """Delete manifests and their tags. Blobs that no other manifest references start their grace period."""
     gone = {manifest.id for manifest in manifests}
     idle: dict[str, None] = {}
     for manifest in manifests:
@@ -125,7 +125,7 @@ def _delete_blob(view: View, id: str) -> tuple[Sequence[Change], DeleteResult]:
 
 
 def _link_blob(view: View, repository: str, blob: Blob) -> Iterator[Change]:
-    """The blob is in the repository, and just now somebody knows it to be."""
+    """Add a blob to the repository, or restart its grace period if it is already there but unreferenced."""
     id = repository_object_id(repository, blob.digest)
     found = view.get(RegistryBlob, id)
     if found is None:
@@ -138,7 +138,7 @@ def _link_blob(view: View, repository: str, blob: Blob) -> Iterator[Change]:
 
 
 def _ensure_content_record(view: View, blob: Blob) -> Iterator[Change]:
-    """Bytes that nobody has yet."""
+    """Create the content record for a blob that no node stores yet."""
     if view.get(RegistryContent, blob.content_digest) is None:
         yield Put(RegistryContent(id=blob.content_digest, size=blob.size))
 

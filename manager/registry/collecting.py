@@ -1,4 +1,4 @@
-"""What of the registry nobody needs any more."""
+"""Finds the registry's unreferenced manifests and blobs."""
 
 from __future__ import annotations
 
@@ -12,11 +12,14 @@ from manager.registry.changing import delete_manifests
 from manager.registry.placing import content_references
 from manager.store.base import Change, Delete, View
 
-BLOB_GRACE_PERIOD = timedelta(hours=24)  # in which an upload is to find its manifest
+BLOB_GRACE_PERIOD = timedelta(hours=24)  # time for an uploaded blob to be referenced by a manifest
 
 
 def collect_garbage(view: View, given: CollectGarbage) -> tuple[Sequence[Change], CollectionResult]:
-    """All at once, for who asks for it. Blobs of manifests that go are idle from now on, and `grace` counts for them too."""
+    """Return the changes for an on-demand garbage collection, and a summary.
+
+    The grace period also applies to the blobs of manifests deleted now.
+    """
     grace = timedelta(seconds=given.grace)
     loose = [*_unreachable_manifests(view, grace)] if given.untagged else []
     changes: list[Change] = [*delete_manifests(view, *loose)]
@@ -41,12 +44,12 @@ def collect_garbage(view: View, given: CollectGarbage) -> tuple[Sequence[Change]
 
 
 def is_unreferenced(view: View, blob: RegistryBlob, gone: set[str] | None = None) -> bool:
-    """Whether no manifest of its repository names it, but for those that are `gone`."""
+    """Return whether no manifest in the blob's repository references it, ignoring the manifest IDs in `gone`."""
     return all(manifest.id in (gone or ()) for manifest in view.find(RegistryManifest, "names", blob.id))
 
 
 def _unreachable_manifests(view: View, grace: timedelta) -> Iterator[RegistryManifest]:
-    """Manifests that no tag, no index, no service and no subject leads to, and that are older than the grace."""
+    """Yield the manifests older than `grace` that are not reachable from a tag or a service, directly or through an index or a subject."""
     reached = {manifest.id for manifest in _root_manifests(view)}
     queue = [*reached]
     while queue:
@@ -74,12 +77,12 @@ def _root_manifests(view: View) -> Iterator[RegistryManifest]:
 
 
 def _pinned_digests(view: View) -> set[str]:
-    """Digests that services run, or would run after a rollback."""
+    """Return the image digests that services run, or would run after a rollback."""
     specs = [spec for service in view.all(Service) for spec in (service.spec, service.previous_spec) if spec]
     images = [spec.task_template.container_spec.image for spec in specs if spec.task_template.container_spec]
     return {image.partition("@")[2] for image in images if "@" in image}
 
 
 def _freed_bytes(view: View, gone: Mapping[str, tuple[str, int]]) -> int:
-    """Bytes that no repository has once those are gone: content and size by id."""
+    """Return the number of bytes freed by deleting the objects in `gone`, which maps each ID to (content, size)."""
     return sum(size for content, size in set(gone.values()) if content_references(view, content) <= gone.keys())

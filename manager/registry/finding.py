@@ -1,4 +1,4 @@
-"""What is in the registry: answers to the questions of common/registry.py."""
+"""Implements the registry queries that are defined in common/registry.py."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from common.registry import (
 )
 from manager.store.base import View
 
-REFERRERS_PAGE_SIZE = 200  # in one answer
+REFERRERS_PAGE_SIZE = 200
 
 
 def find_manifest(view: View, asked: FindManifest) -> FoundManifest:
@@ -51,7 +51,7 @@ def find_blob(view: View, asked: FindBlob) -> FoundBlob:
 
 
 def repository_exists(view: View, repository: str) -> bool:
-    """Whether anything was ever put into it that is still there."""
+    """Return whether the repository contains any blob, manifest or tag."""
     return bool(
         view.find(RegistryBlob, "repository", repository)
         or view.find(RegistryManifest, "repository", repository)
@@ -77,7 +77,7 @@ def repository_names(view: View) -> set[str]:
 
 
 def lexical_sort_key(name: str) -> tuple[str, str]:
-    """The distribution specification's order: case counts only between names that are else the same."""
+    """Return the sort key that the OCI distribution specification requires: case only breaks ties."""
     return name.lower(), name
 
 

@@ -1,5 +1,8 @@
-"""Which nodes keep which bytes of the registry: on so many as the cluster's settings say, spread by chance that every manager
-computes alike. A holder goes on being wanted until enough others have what it has."""
+"""Selects the nodes that store each piece of registry content.
+
+The configured number of nodes is chosen by rendezvous hashing, so every manager computes the same result. An existing holder
+keeps the content until enough other nodes have it.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ def registry_config(view: View) -> RegistryConfig:
 
 
 def reconcile_content(view: View, content: RegistryContent) -> Iterator[Change]:
-    """What has to change so that the content is where it should be. What no repository has any more goes."""
+    """Yield the change that updates the content's assigned nodes, or deletes the content if no repository references it."""
     if not content_references(view, content.id):
         yield Delete(content)
         return
@@ -30,13 +33,13 @@ def reconcile_content(view: View, content: RegistryContent) -> Iterator[Change]:
 
 
 def content_references(view: View, content: str) -> set[str]:
-    """Ids of the repositories' blobs and manifests that are these bytes."""
+    """Return the IDs of the blobs and manifests, in any repository, that refer to this content."""
     blobs = {blob.id for blob in view.find(RegistryBlob, "content", content)}
     return blobs | {manifest.id for manifest in view.find(RegistryManifest, "content", content)}
 
 
 def is_fully_replicated(view: View, content: RegistryContent) -> bool:
-    """Whether it is on as many nodes as wanted, or on all that can be had."""
+    """Return whether the content is on the configured number of nodes, or on every eligible node."""
     enough = registry_config(view).copies
     return len(_available_holders(view, content)) >= enough or not any(
         can_store_content(node) and node.id not in content.holders for node in view.all(Node)
@@ -48,7 +51,7 @@ def can_store_content(node: Node) -> bool:
 
 
 def replica_expiry(view: View, node: Node) -> datetime | None:
-    """When what the node has counts no more, unless it comes back; None where that is not in sight."""
+    """Return when the node's replicas stop counting unless it returns, or None if it is ready."""
     if node.status.state == "ready":
         return None
     return node.updated_at + timedelta(seconds=registry_config(view).patience)
@@ -61,7 +64,7 @@ def _desired_holders(view: View, content: RegistryContent) -> list[str]:
         kept = sorted(good, key=lambda id: (id not in content.wanted, _rendezvous_hash(content.id, id)))[:copies]
         return sorted(kept)
     holders = [id for id in content.holders if view.get(Node, id) is not None]
-    if not holders:  # nobody could give it away
+    if not holders:  # there is no source to replicate from
         return []
     able = [node.id for node in view.all(Node) if can_store_content(node) and node.id not in holders]
     able.sort(key=lambda id: (id not in content.wanted, _rendezvous_hash(content.id, id)))
@@ -69,7 +72,7 @@ def _desired_holders(view: View, content: RegistryContent) -> list[str]:
 
 
 def _available_holders(view: View, content: RegistryContent) -> list[str]:
-    """Holders that are there, or will hardly be away for long."""
+    """Return the holders that are ready, or down but still within the grace period."""
     nodes = [node for id in content.holders if (node := view.get(Node, id)) is not None]
     return [node.id for node in nodes if (due := replica_expiry(view, node)) is None or view.now < due]
 

@@ -1,7 +1,7 @@
-"""The cluster's other managers, as a dispatcher needs them: boundary, and the real ones over mutual TLS.
+"""Defines the dispatcher's interface to the other managers, and implements it over mutual TLS.
 
-Followers pass on to the leader which nodes they heard; any manager may ask where a node's session is, and read a task's
-log from there. The answering side is manager/dispatcher/peer_endpoints.py.
+Followers forward node heartbeats to the leader. Any manager can locate a node's session and stream a task's logs through the
+manager that holds it. The server side is manager/dispatcher/peer_endpoints.py.
 """
 
 from __future__ import annotations
@@ -24,29 +24,31 @@ from manager.usage.points import UsagePoint
 APPLIED_NODES_PATH = "/shoal/v1/told"
 HEARTBEATS_PATH, SESSION_ALIVE_PATH, TASK_LOG_PATH = "/shoal/v1/heard", "/shoal/v1/alive", "/shoal/v1/tasks/{id}/log"
 NETWORK_REPORT_PATH, PEER_USAGE_PATH, LOAD_REPORTS_PATH = "/shoal/v1/examined", "/shoal/v1/used", "/shoal/v1/loads"
-LEADER_POLL_INTERVAL = 0.1  # seconds between looks at who leads, while the leader is asked
-QUERY_TIMEOUTS = RequestTimeout(3.5, connect=1.0)  # that a manager may take to say whether a node's session is alive
-PROBE_TIMEOUTS = RequestTimeout(10.0, connect=5.0)  # the same where nobody else has it: a busy one takes its time
-NETWORK_REPORT_TIMEOUTS = RequestTimeout(
-    65.0, connect=1.0
-)  # for an examination: longer than a node may take (questions.py)
-USAGE_TIMEOUTS = RequestTimeout(30.0, connect=1.0)  # for what services used in days
-LOAD_TIMEOUTS = RequestTimeout(7.0, connect=1.0)  # for what tasks use: longer than a node may take (questions.py)
+LEADER_POLL_INTERVAL = 0.1  # seconds between checks for a leader change during a request
+QUERY_TIMEOUTS = RequestTimeout(3.5, connect=1.0)  # for queries about a node's session
+PROBE_TIMEOUTS = RequestTimeout(10.0, connect=5.0)  # for locating a session; allows for a busy manager
+# exceeds the node's timeout in manager/dispatcher/questions.py
+NETWORK_REPORT_TIMEOUTS = RequestTimeout(65.0, connect=1.0)
+USAGE_TIMEOUTS = RequestTimeout(30.0, connect=1.0)  # covers reading several days of history
+LOAD_TIMEOUTS = RequestTimeout(7.0, connect=1.0)  # exceeds the node's timeout in manager/dispatcher/questions.py
 LOG_STREAM_TIMEOUTS = RequestTimeout(None, connect=1.0)
-LENGTH_PREFIX_BYTES = 4  # bytes before each chunk of a log
+LENGTH_PREFIX_BYTES = 4  # before each log chunk
 MAX_CHUNK_BYTES = 64 << 20
-LoadRequests = Mapping[str, wire.LoadRequest]  # by the ids of the nodes that are asked
+LoadRequests = Mapping[str, wire.LoadRequest]  # by node ID
 
 
 class NodeIdList(msgspec.Struct, frozen=True):
-    """Ids of nodes: that were heard since the last time, or that have done what they were told."""
+    """Lists node IDs: either the nodes with new heartbeats, or those that have applied their assignments."""
 
     nodes: list[str]
 
 
 class LeaderHeartbeatAck(msgspec.Struct, frozen=True):
-    """What a leader says who is told of nodes: in which `term` it heard of them (0: it does not lead yet), and when by its own clock;
-    until when it surely led, by the same clock; and up to which revision it knew the state. See manager/dispatcher/certainty.py."""
+    """Acknowledges forwarded heartbeats. See manager/dispatcher/certainty.py.
+
+    `term` is the leader's term, or 0 if it is not the leader yet. `heard` is the time of receipt and `led` is the last time that
+    its leadership was confirmed, both on the leader's clock. `revision` is its store revision.
+    """
 
     term: int
     heard: float
@@ -55,7 +57,7 @@ class LeaderHeartbeatAck(msgspec.Struct, frozen=True):
 
 
 class UsageRequest(msgspec.Struct, frozen=True):
-    """See Recorder.read."""
+    """Carries the arguments of `UsageRecorder.read`."""
 
     since: int
     step: int
@@ -64,39 +66,43 @@ class UsageRequest(msgspec.Struct, frozen=True):
 
 class RemoteManagers(Protocol):
     def leader(self) -> str | None:
-        """host:port of the leading manager; "" where it is this one, None where none is known."""
+        """Return the leader's host:port, "" if this manager is the leader, or None if the leader is unknown."""
 
     async def forward_heartbeats(self, nodes: Sequence[str], limit: float) -> LeaderHeartbeatAck | None:
-        """Tell the leader, who is another one, within `limit` seconds that these nodes were heard. None where it is of an earlier release.
-        Raises Unavailable."""
+        """Forward the heartbeats of `nodes` to the remote leader, with a timeout of `limit` seconds.
+
+        Return None if the leader runs an older release. Raises Unavailable.
+        """
 
     async def call_leader(self, method: str, path: str, body: bytes, limit: float) -> bytes:
-        """What the leader, who is another one, answers within `limit` seconds. Raises Unavailable."""
+        """Send a request to the remote leader, with a timeout of `limit` seconds. Raises Unavailable."""
 
     async def has_session(self, node_id: str, instance: str) -> bool:
-        """Whether another manager hears another instance than this of the node. Those that do not answer count as no."""
+        """Return whether another manager has a session with a different instance of the node. Unreachable managers count as False."""
 
     async def nodes_at_revision(self, revision: int) -> list[str]:
-        """Ids of the nodes with sessions with other managers that have done what was committed up to the revision (draining.py)."""
+        """Return the IDs of the nodes connected to other managers that have applied their assignments up to `revision`."""
 
     def log(self, node_id: str, options: wire.LogRequest) -> AsyncGenerator[wire.LogChunk, None]:
-        """The log of the node's task that `options` name, from whoever has its session. Raises NotFound where none has, and
-        Unavailable where one that does not answer may have it."""
+        """Stream a task's log through the manager that holds its node's session.
+
+        Raises NotFound if no manager holds it, and Unavailable if an unreachable manager might.
+        """
 
     async def request_network_report(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
-        """The node's answer, by whoever has its session. Raises the same, and what that one raised."""
+        """Request a network report through the manager that holds the node's session. Raises the errors of `log` and of that manager."""
 
     async def usage(
         self, since: int, step: int, services: frozenset[str] | None
     ) -> Mapping[str, list[UsagePoint] | None]:
-        """What the nodes of the others used, by the managers' addresses; None of those that do not answer."""
+        """Return the usage history of each other manager by its address, with None for those that do not respond."""
 
     async def loads(self, wanted: LoadRequests) -> dict[str, wire.LoadReport]:
-        """What the nodes with sessions with the others answer."""
+        """Return load reports from the nodes that are connected to other managers."""
 
 
 class NoManagers:
-    """A manager alone."""
+    """Implements `RemoteManagers` for a standalone manager."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -132,9 +138,9 @@ class NoManagers:
 
 
 class ConnectedManagers:
-    """`leader` as above, `addresses` of all other managers (host:port), `context` for connections to them.
+    """Implements `RemoteManagers` over mutual TLS, and is usable only inside `open()`.
 
-    Usable inside `open()`.
+    `addresses` returns the host:port of every other manager, and `context` returns the client TLS context.
     """
 
     def __init__(
@@ -149,8 +155,11 @@ class ConnectedManagers:
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[None]:
-        """What was heard goes over a connection of its own, which is always open: to a leader that is busy, a new one may take longer
-        than the news can wait, and its nodes would all move to that leader."""
+        """Open both clients. Heartbeats use a dedicated connection that stays open.
+
+        Connecting to a busy leader could take longer than heartbeats can wait, and this manager's nodes would then all move to
+        that leader.
+        """
         async with self._client, self._heartbeat_client:
             yield
 
@@ -164,7 +173,7 @@ class ConnectedManagers:
         return await self._call_leader(self._client, method, path, body, limit)
 
     async def _call_leader(self, client: ManagerClient, method: str, path: str, body: bytes, limit: float) -> bytes:
-        """A busy leader is waited for, and asked only once, for as long as it leads."""
+        """Send the request once, and wait for the response as long as the leader does not change."""
         leader = self.leader()
         if not leader:
             raise Unavailable("no other manager leads")
@@ -261,8 +270,10 @@ class ConnectedManagers:
             return {}
 
     async def _reachable_addresses(self) -> AsyncGenerator[str, None]:
-        """Addresses of the managers as they answer, the quickest first: one that has lost its power would let whoever asks it for
-        something long wait for minutes. Raises Unavailable at the end where some did not answer."""
+        """Yield the addresses of the managers that respond, fastest first. Raises Unavailable at the end if any did not.
+
+        Probing first avoids waiting minutes on a long request to a machine that has lost power.
+        """
         asked = [asyncio.create_task(self._probe(address)) for address in self._addresses()]
         silent = []
         try:
@@ -303,7 +314,7 @@ def encode_log_frame(chunk: wire.LogChunk) -> bytes:
 
 
 async def read_log_frames(stream: aiohttp.StreamReader) -> AsyncGenerator[wire.LogChunk, None]:
-    """What `framed` made, up to and with the one that ends the log; an answer that was cut ends with a word about it."""
+    """Decode the frames from `encode_log_frame` up to and including the final chunk. A truncated stream yields an error chunk."""
     try:
         while True:
             size = int.from_bytes(await stream.readexactly(LENGTH_PREFIX_BYTES), "big")

@@ -1,8 +1,8 @@
-"""Which tasks would run better elsewhere, since nodes have joined or come back: a pure function of the view.
+"""Plans the task moves that rebalance the cluster after nodes have joined or returned. The plan is a pure function of the view.
 
-A task moves by the scheduler's own order (manager/scheduler/placement.py): where its service is spread better, then where nodes have fewer
-tasks. Each move makes the difference between two places smaller, by at least one task, so moving comes to an end. All services are spread
-first: that changes how many tasks nodes have, and a task that had moved for these numbers would have to move back.
+Moves follow the scheduler's own ranking (manager/scheduler/placement.py): first the spread of the service, then the total number
+of tasks per node. Each move reduces an imbalance by at least one task, so rebalancing terminates. All services are spread before
+totals are evened out, because spreading changes the totals and could otherwise force a task to move back.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _STATELESS_MOUNT_TYPES = ("tmpfs", "image")
 
 
 class TaskMove(NamedTuple):
-    """The task gives way to a new one on the other node."""
+    """Replaces `task` with a new task on `node_id`."""
 
     service: Service
     task: Task
@@ -39,8 +39,11 @@ class TaskMove(NamedTuple):
 def plan_moves(
     view: View, loads: Iterable[NodeLoad], limit: int, but: Collection[str] = (), *, at_once: bool = False
 ) -> list[TaskMove]:
-    """The next ones, up to `limit`. `loads`: of all nodes. `but`: ids of services that stay as they are. `at_once`: they are to be made at
-    the same time, of one service no more than an update replaces."""
+    """Return up to `limit` moves.
+
+    `loads` covers all nodes, and `but` lists the IDs of services to skip. With `at_once`, the moves will run concurrently, so
+    each service is limited to its update parallelism.
+    """
     board = SimulatedLoads(loads)
     services = sorted(view.all(Service), key=lambda service: service.spec.name)
     free = [service for service in services if service.id not in but and not unmovable_reason(service)]
@@ -62,7 +65,7 @@ def plan_moves(
 
 
 def unmovable_reason(service: Service) -> str:
-    """Why its tasks may not be replaced now, or a second copy of one would do harm beside it; "" where they may move."""
+    """Return why the service's tasks cannot be replaced now or cannot safely run twice, or "" if they may move."""
     status, update = service.update_status, service.spec.update_config or UpdateConfig()
     if service_mode_name(service) != "replicated":
         return "only those of replicated services move"
@@ -79,7 +82,7 @@ def unmovable_reason(service: Service) -> str:
 
 
 def _node_affinity_reason(spec: ServiceSpec) -> str:
-    """What tasks have on their node that is missed there, or here."""
+    """Return what ties the tasks to their nodes, or "" if nothing does."""
     container, ports = spec.task_template.container_spec, spec.endpoint_spec.ports if spec.endpoint_spec else ()
     networks = (*spec.task_template.networks, *spec.networks)
     if any(map(_has_local_data, container.mounts if container else ())):
@@ -100,15 +103,18 @@ def _update_parallelism(service: Service) -> int:
 
 
 class SimulatedLoads:
-    """The nodes' loads, as they are once the tasks have moved. What a task leaves is free only when it has ended: nothing counts on it."""
+    """Simulates the node loads after the planned moves.
+
+    The resources of a moved task stay reserved on its old node, because they are not free until the task has exited.
+    """
 
     def __init__(self, loads: Iterable[NodeLoad]) -> None:
         self.loads = {load.node.id: _copy_load(load) for load in loads}
         self._schedulable = [*filter(is_schedulable, self.loads.values())]
 
     def targets(self, service_id: str) -> Iterator[NodeLoad]:
-        """Nodes that take tasks: those with the fewest of the service first, then those with the fewest at all."""
-        self._schedulable.sort(key=attrgetter("tasks"))  # nearly sorted already
+        """Yield the schedulable nodes, ordered by their number of tasks of this service and then by their total."""
+        self._schedulable.sort(key=attrgetter("tasks"))  # already nearly sorted
         yield from (load for load in self._schedulable if not load.services[service_id])
         yield from sorted(
             (load for load in self._schedulable if load.services[service_id]),
@@ -134,7 +140,7 @@ def _copy_load(load: NodeLoad) -> NodeLoad:
 
 
 class ServiceSpread:
-    """How one service is spread over nodes: by the labels that it names, outermost first, then over the nodes themselves."""
+    """Counts one service's tasks per branch of its spread preferences, outermost label first."""
 
     def __init__(self, service: Service, board: SimulatedLoads) -> None:
         self._id = service.id
@@ -146,7 +152,10 @@ class ServiceSpread:
                 self._counts[branch[:depth]] += load.services[self._id]
 
     def improves_balance(self, source: NodeLoad, target: NodeLoad, evens: bool) -> bool:
-        """Whether a task is better off on `target`. `evens`: also where only the nodes' numbers of all tasks are more alike then."""
+        """Return whether moving a task to `target` improves the spread.
+
+        With `evens`, evening out the nodes' total task counts also qualifies.
+        """
         one, other = self.branch(source), self.branch(target)
         if one != other:
             depth = next(depth for depth in count(1) if one[:depth] != other[:depth])
@@ -155,7 +164,7 @@ class ServiceSpread:
         return difference > 1 or (evens and difference == 1 and source.tasks - target.tasks > 1)
 
     def branch(self, load: NodeLoad) -> tuple[str, ...]:
-        """The node's values of the labels; () where none is named."""
+        """Return the node's values for the spread labels."""
         return tuple(node_label_value(load.node, label) for label in self._labels)
 
 
@@ -177,7 +186,7 @@ def _is_movable(service: Service, task: Task) -> bool:
 
 
 def _best_move(service: Service, board: SimulatedLoads, tasks: Iterable[Task], evens: bool) -> TaskMove | None:
-    """From the fullest node to the emptiest one that takes the task."""
+    """Return a move from the most loaded node to the least loaded node that accepts the task."""
     spread, template = ServiceSpread(service, board), service.spec.task_template
     by_node = {task.node_id: task for task in sorted(tasks, key=attrgetter("slot"))}
     sources = sorted(
@@ -190,7 +199,7 @@ def _best_move(service: Service, board: SimulatedLoads, tasks: Iterable[Task], e
             if (branch := spread.branch(target)) in done:
                 continue
             if not spread.improves_balance(source, target, evens):
-                done.add(branch)  # nor is the task better off on those that follow in it
+                done.add(branch)  # later nodes in this branch are no better
                 if not branch:
                     break
             elif all(one.check(target) for one in task_filters(task, template)):
@@ -199,7 +208,10 @@ def _best_move(service: Service, board: SimulatedLoads, tasks: Iterable[Task], e
 
 
 def _busiest_per_branch(spread: ServiceSpread, sources: Iterable[NodeLoad]) -> Iterable[NodeLoad]:
-    """Where no task of the fullest node in a branch is better off elsewhere, none of the others in it is."""
+    """Return the most loaded node of each branch.
+
+    If moving a task from it does not help, moving one from another node of the branch cannot either.
+    """
     found: dict[tuple[str, ...], NodeLoad] = {}
     for source in sources:
         found.setdefault(spread.branch(source), source)

@@ -1,7 +1,7 @@
-"""Placement constraints: `node.labels.zone == eu*`-like expressions of Swarm, parsed and matched.
+"""Parses and evaluates Swarm placement constraints such as `node.labels.zone == eu`.
 
-Keys: node.id, node.hostname, node.ip, node.role, node.platform.os, node.platform.arch, node.labels.<key>,
-engine.labels.<key>. Values compare without regard to case, as SwarmKit's do.
+The keys are node.id, node.hostname, node.ip, node.role, node.platform.os, node.platform.arch, node.labels.<key> and
+engine.labels.<key>. As in SwarmKit, values are compared case-insensitively.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ AttributeGetter = Callable[[Node], str | None]
 
 
 class Constraint:
-    """`key` is one of those above, `equal` False for !=."""
+    """A parsed constraint. `equal` is False for the != operator."""
 
     def __init__(self, key: str, equal: bool, value: str) -> None:
         self._equal = equal
@@ -40,7 +40,7 @@ class Constraint:
 
 @lru_cache(maxsize=4096)
 def parse_constraint(text: str) -> Constraint:
-    """Raises InvalidArgument where `text` is no constraint."""
+    """Parse a constraint expression. Raises InvalidArgument if it is malformed."""
     for operator in ("==", "!="):
         key, found, value = (part.strip() for part in text.partition(operator))
         if found:
@@ -49,7 +49,7 @@ def parse_constraint(text: str) -> Constraint:
 
 
 def fits_platform(node: Node, platforms: list[Platform]) -> bool:
-    """An empty os or architecture is any; so is an empty list."""
+    """Return whether the node matches one of the platforms. An empty list, OS or architecture matches anything."""
     if not platforms:
         return True
     own = node.description.platform
@@ -61,12 +61,12 @@ def fits_platform(node: Node, platforms: list[Platform]) -> bool:
 
 
 def normalize_architecture(name: str) -> str:
-    """Go's name of an architecture that the kernel or Go names."""
+    """Convert a kernel or Go architecture name to the Go name."""
     return _GO_ARCHITECTURES.get(name.lower(), name.lower())
 
 
 def _validate_key_and_value(text: str, given: str, value: str) -> str:
-    """The key as it is looked up: only labels have a case of their own."""
+    """Validate a constraint's key and value, and return the key for lookup. Only label keys are case-sensitive."""
     key = given.lower()
     label = any(key.startswith(prefix) and key != prefix for prefix in _LABEL_PREFIXES)
     if not _KEY_PATTERN.fullmatch(given) or not (label or key in NODE_ATTRIBUTES):

@@ -1,6 +1,6 @@
-"""Which nodes have copies of a volume, and which one may be its next home. Pure functions of a view.
+"""Selects the nodes for a volume's replicas and the candidates for its next primary, as pure functions of a view.
 
-A copy stays where it is as long as its node does, and is wanted there until enough others have what it has.
+A replica stays on its node while that node remains suitable. After that, it is kept until enough other replicas are current.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from manager.state.homes import colocated_volumes, is_node_ready, pinned_volume_
 from manager.state.lookup import node_name, summarize_names
 from manager.store.base import View
 
-DOWN_NODE_GRACE_PERIOD = timedelta(minutes=15)  # until what a node has that is down is made up for elsewhere
+DOWN_NODE_GRACE_PERIOD = timedelta(minutes=15)  # before a replica on a down node is replaced
 
 
 def can_host_volumes(node: Node | None) -> bool:
-    """Whether volumes may come to the node."""
+    """Return whether the node is ready, active and new enough to receive volumes."""
     return (
         node is not None
         and (node.status.state, node.spec.availability) == ("ready", "active")
@@ -30,26 +30,26 @@ def can_host_volumes(node: Node | None) -> bool:
 
 
 def satisfies_constraints(view: View, home: VolumeHome, node: Node) -> bool:
-    """Whether the services that use the volume may run on the node, as far as they say."""
+    """Return whether the node satisfies the placement constraints of all services that use the volume."""
     return all(
         node_allows(node, service.spec.task_template) for service, _ in pinned_volume_users(view, home.spec.name)
     )
 
 
 def has_free_space(home: VolumeHome, node: Node) -> bool:
-    """As far as nodes tell. What the node has of the volume needs none."""
+    """Return whether the node's reported free space fits the volume. Data that the node already has needs no extra space."""
     there, room = home.states.get(node.id, VolumeState()).size, node.description.room
     return room is None or (room > 0 and room + there >= volume_size(home))
 
 
 def volume_size(home: VolumeHome) -> int:
-    """In bytes, 0 as long as nobody knows."""
+    """Return the volume's size in bytes, or 0 if it is unknown."""
     own = home.states.get(home.node_id, VolumeState()).size
     return own or max((state.size for state in home.states.values()), default=0)
 
 
 def replica_shortage_reason(view: View, home: VolumeHome) -> str:
-    """Why fewer nodes than wanted are to have copies; "" where there are enough."""
+    """Return why the volume has fewer replica nodes than requested, or "" if it has enough."""
     if len(home.copies) >= home.spec.copies:
         return ""
     found: dict[str, list[str]] = {}
@@ -76,7 +76,7 @@ def _ineligibility_reason(view: View, home: VolumeHome, node: Node) -> str:
 
 
 def has_current_replica(home: VolumeHome, node_id: str) -> bool:
-    """Whether the node has a copy of what the present home has, if not the newest."""
+    """Return whether the node has a replica from the current epoch, though not necessarily the latest snapshot."""
     state = home.states.get(node_id)
     return state is not None and state.taken != EPOCH and state.number == home.number
 
@@ -88,7 +88,7 @@ def select_replica_nodes(view: View, home: VolumeHome, preferred: Container[str]
     """
     there = [id for id in home.copies if id != home.node_id and view.get(Node, id) is not None]
     if not is_node_ready(view, home.node_id):
-        return there  # one of them may have to take its place
+        return there  # one of them may have to be promoted
     count = home.spec.copies
     good = sorted(
         (id for id in there if _can_keep_replica(view, home, id)),
@@ -106,8 +106,10 @@ def select_replica_nodes(view: View, home: VolumeHome, preferred: Container[str]
 
 
 def next_replica_check(view: View, home: VolumeHome) -> datetime | None:
-    """When to look again: as the next copy counts no more then unless its node comes back, or another node may have one instead of a full
-    disk. None where neither is in sight."""
+    """Return when to reconsider the replica nodes, because a down node's grace period expires or a node's disk is full.
+
+    Return None otherwise.
+    """
     nodes = [node for id in home.copies if (node := view.get(Node, id))]
     dues = [node.updated_at + DOWN_NODE_GRACE_PERIOD for node in nodes if node.status.state != "ready"]
     dues += [view.now + DOWN_NODE_GRACE_PERIOD for node in nodes if node.description.room == 0]
@@ -115,8 +117,10 @@ def next_replica_check(view: View, home: VolumeHome) -> datetime | None:
 
 
 def select_next_primary(view: View, homes: Sequence[VolumeHome]) -> str:
-    """The id of the node to which these volumes move best: where the largest one is, else another one, else where there is a copy; ""
-    where none will do."""
+    """Return the ID of the best node to move these volumes to, or "" if none fits.
+
+    Their current primaries are preferred, largest volume first, followed by nodes that have a replica.
+    """
     homes = sorted(homes, key=volume_size, reverse=True)
     own = (view.get(Node, home.node_id) for home in homes)
     preferred = {id for other in colocated_volumes(view, homes[0]) if other is not homes[0] for id in other.copies}
@@ -133,7 +137,7 @@ def select_next_primary(view: View, homes: Sequence[VolumeHome]) -> str:
 
 
 def failover_candidates(view: View, home: VolumeHome) -> Iterator[Node]:
-    """The nodes with copies that may take the home's place, that with the newest data first."""
+    """Yield the eligible nodes that have a replica, newest data first."""
     copies = {id: state for id, state in home.states.items() if id != home.node_id and state.taken != EPOCH}
     for id in sorted(copies, key=lambda id: (copies[id].number, copies[id].taken, id), reverse=True):
         if (node := view.get(Node, id)) is not None and satisfies_constraints(view, home, node):
@@ -153,9 +157,15 @@ def _can_keep_replica(view: View, home: VolumeHome, id: str) -> bool:
 
 
 def _rank_candidates(view: View, home: VolumeHome, taken: Iterable[str], preferred: Container[str]) -> list[Node]:
-    """Nodes that may have the volume, the best first: those that have it already, then those without trouble, then with copies of
-    what its tasks need, too, then in other places than the home and the copies, by what services spread over, then with older data, of
-    which most is the same, then with few volumes."""
+    """Return the eligible nodes for a replica, best first. The criteria are, in order:
+
+    1. Has a current replica.
+    2. Reports no error.
+    3. Has replicas of colocated volumes.
+    4. Differs from the primary and the other replicas in the services' spread labels.
+    5. Has older data, most of which is still valid.
+    6. Has the fewest volumes.
+    """
     apart = {home.node_id, *taken}
     others = (node for node in view.all(Node) if node.id not in apart and can_host_volumes(node))
     able = [node for node in others if has_free_space(home, node) and satisfies_constraints(view, home, node)]

@@ -1,7 +1,7 @@
-"""What excludes a node from holding a task. Each filter answers check(load), and says what was missing.
+"""Defines the filters that exclude nodes from running a task.
 
-A filter is made for one group of equal tasks; `explain(count)` says why `count` nodes did not do, `alone` where no other filter turned
-a node away.
+A filter instance serves one group of identical tasks. `check` tests a node, and `explain` describes why `count` nodes were
+rejected. `alone` is true if no node was rejected for any other reason.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _UNCONSTRAINED = Placement()
 
 
 class NodeFilter(Protocol):
-    fixed: bool  # placing more of these tasks on a node does not change the verdict on it
+    fixed: bool  # placing more tasks of the group on a node cannot change the result
 
     def check(self, load: NodeLoad) -> bool: ...
 
@@ -32,7 +32,7 @@ class NodeFilter(Protocol):
 
 
 def is_schedulable(load: NodeLoad) -> bool:
-    """Whether the node is ready for new tasks of whatever kind: asked once in a pass."""
+    """Return whether the node accepts new tasks at all. This is checked once per pass."""
     return load.node.status.state == "ready" and load.node.spec.availability == "active"
 
 
@@ -85,7 +85,7 @@ class PinnedNodeFilter:
 
 
 class HostPortFilter:
-    """The ports that the task publishes on its own node are free there."""
+    """Requires the task's host-mode ports to be free on the node."""
 
     fixed = False
 
@@ -104,7 +104,7 @@ class HostPortFilter:
 
 
 class NetworkCapacityFilter:
-    """The task's networks have room on the node."""
+    """Requires the node to be below the task limit on each of the task's networks."""
 
     fixed = False
 
@@ -119,7 +119,7 @@ class NetworkCapacityFilter:
 
 
 class FeatureFilter:
-    """The node's release knows all that the task needs beyond what Docker's services have."""
+    """Requires the node's release to support every Shoal extension that the task uses."""
 
     fixed = True
 
@@ -139,7 +139,7 @@ class FeatureFilter:
 
 
 class ExternalVolumeFilter:
-    """The volumes that the task needs as they are, which no node may make, are on the node."""
+    """Requires the task's external volumes, which nodes never create, to exist on the node."""
 
     fixed = True
 
@@ -160,8 +160,10 @@ class ExternalVolumeFilter:
 
 
 class VolumeLocalityFilter:
-    """The data of the task's volumes is on the node, or nowhere yet. `places`: ids of the nodes that have it, by the volume's name;
-    `why` says why it is there."""
+    """Requires the node to have the data of the task's volumes, unless no node has it yet.
+
+    `places` maps each volume name to the IDs of the nodes that have it, and `why` formats the explanation.
+    """
 
     fixed = False
 
@@ -180,7 +182,7 @@ class VolumeLocalityFilter:
         return not missing
 
     def pin_to_node(self, node_id: str) -> None:
-        """A task goes to the node: the next ones follow their data."""
+        """Record that a task was placed on the node, so that the remaining tasks follow the data."""
         self.volume_nodes = dict.fromkeys(self.volume_nodes, frozenset((node_id,)))
 
     def explain(self, count: int, *, alone: bool) -> str:
@@ -203,7 +205,10 @@ class MaxReplicasFilter:
 
 
 def placement_filters(placement: Placement) -> Iterator[NodeFilter]:
-    """By which a service chooses its nodes: global ones have tasks on no others, and tasks leave a node that no longer passes."""
+    """Yield the filters that define a service's eligible nodes.
+
+    Global services run only on these, and tasks leave a node that stops passing.
+    """
     if placement.constraints:
         yield ConstraintFilter(placement.constraints)
     if placement.platforms:
@@ -213,19 +218,21 @@ def placement_filters(placement: Placement) -> Iterator[NodeFilter]:
 
 
 def external_volumes(spec: TaskSpec) -> list[str]:
-    """Without names that follow from the task."""
+    """Return the names of the spec's external volumes, excluding templated names."""
     mounts = spec.container_spec.mounts if spec.container_spec else ()
     return [mount.source for mount in mounts if mount.external and "{{" not in mount.source]
 
 
 def node_allows(node: Node, spec: TaskSpec) -> bool:
-    """Whether the node is one that the service chooses, whatever else it holds."""
+    """Return whether the node satisfies the spec's placement rules, regardless of its load."""
     return all(filter.check(NodeLoad(node)) for filter in placement_filters(spec.placement or _UNCONSTRAINED))
 
 
 def task_filters(task: Task, spec: TaskSpec) -> Iterator[NodeFilter]:
-    """All filters but Ready that a new task like this one needs. Those come first whose verdicts stay: what is free matters on nodes that
-    would do."""
+    """Yield the filters for a new task, except for the `is_schedulable` check.
+
+    Placement filters come first, because free resources are only worth reporting for nodes that are otherwise eligible.
+    """
     placement = spec.placement or _UNCONSTRAINED
     yield from placement_filters(placement)
     if beyond := required_features(spec, task.endpoint_ports):
@@ -243,8 +250,10 @@ def task_filters(task: Task, spec: TaskSpec) -> Iterator[NodeFilter]:
 
 
 class FilterPipeline:
-    """Judges nodes, again and again while tasks are placed on them, and counts which filter turned each one away, for the
-    sentence that the user reads. `away`: nodes that take no tasks at all. They are looked at only when somebody asks why."""
+    """Runs nodes through the filters while a group is being placed, and counts each filter's rejections for the error message.
+
+    `away` holds the unschedulable nodes. It is consumed only when `reason` is read.
+    """
 
     def __init__(self, filters: Iterable[NodeFilter], away: Iterable[NodeLoad]) -> None:
         self._filters = [*filters]
@@ -264,7 +273,7 @@ class FilterPipeline:
 
     @cached_property
     def reason(self) -> str:
-        """Why no node is left. Ask when none is."""
+        """The error message for a task that fits on no node. It is cached, so read it only after all nodes have been rejected."""
         away = Counter(map(_unschedulable_reason, self._unschedulable))
         alone = len(self._rejections) + len(away) == 1
         reasons = [filter.explain(count, alone=alone) for filter, count in self._rejections.most_common()]
@@ -275,7 +284,6 @@ class FilterPipeline:
 
 
 def _unschedulable_reason(load: NodeLoad) -> str:
-    """Why the node takes no tasks."""
     if load.node.status.state != "ready":
         return load.node.status.state
     return {"pause": "paused", "drain": "drained"}[load.node.spec.availability]

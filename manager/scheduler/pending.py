@@ -1,5 +1,7 @@
-"""What the scheduler need not look for: which tasks wait for a node, and where tasks failed lately. Kept by events, begun anew from a view;
-no source of truth."""
+"""Indexes pending tasks and recent task failures, so that the scheduler does not have to scan the store.
+
+Both indexes are caches, built from a view and updated by events.
+"""
 
 from __future__ import annotations
 
@@ -11,17 +13,17 @@ from common.model import Task, TaskState
 from manager.state.slots import FAILURE_STATES
 from manager.store.base import View
 
-GroupKey = tuple[str, int, str]  # service, spec version, and the node where they have theirs already
-# How far a task may go: one that is wanted PENDING is held back.
+GroupKey = tuple[str, int, str]  # service ID, spec version, preassigned node ID
+# A task whose desired state is PENDING is held back from scheduling.
 SCHEDULABLE_DESIRED_STATES = frozenset(
     state for state in TaskState if TaskState.PENDING.order < state.order <= TaskState.COMPLETE.order
 )
-FAILURE_THRESHOLD = 5  # failures of a service on one node within the window below, and the node is taken last
+FAILURE_THRESHOLD = 5  # a service's failures on a node within FAILURE_WINDOW that rank the node last
 FAILURE_WINDOW = timedelta(minutes=5)
 
 
 class PendingTasks:
-    """Tasks that are alike are together."""
+    """Groups the tasks that wait for a node, so that identical tasks are scheduled together."""
 
     def __init__(self, tasks: Iterable[Task] = ()) -> None:
         self._groups: dict[GroupKey, dict[str, None]] = {}
@@ -41,7 +43,7 @@ class PendingTasks:
         return bool(self._groups)
 
     def groups(self, view: View) -> Iterator[Iterator[Task]]:
-        """The tasks of each group, those first that came first."""
+        """Yield the tasks of each group in FIFO order."""
         for ids in self._groups.values():
             yield filter(None, (view.get(Task, id) for id in ids))
 
@@ -55,10 +57,10 @@ def _group_key(task: Task) -> GroupKey:
 
 
 class RecentFailures:
-    """By service, so that its next tasks go elsewhere first."""
+    """Tracks failed tasks per service, so that the service's next tasks prefer other nodes."""
 
     def __init__(self, tasks: Iterable[Task] = ()) -> None:
-        self._services: dict[str, dict[str, tuple[str, datetime]]] = {}  # service → task → (node, when)
+        self._services: dict[str, dict[str, tuple[str, datetime]]] = {}  # service → task → (node, time)
         for task in tasks:
             self.apply_change(None, task)
 
@@ -72,7 +74,7 @@ class RecentFailures:
                 del self._services[before.service_id]
 
     def faulty_nodes(self, service_id: str, now: datetime) -> frozenset[str]:
-        """Nodes on which the service's tasks failed again and again lately."""
+        """Return the IDs of the nodes on which the service's tasks have recently failed repeatedly."""
         failed = self._services.get(service_id, {}).values()
         counts = Counter(node for node, when in failed if now - when < FAILURE_WINDOW)
         return frozenset(node for node, count in counts.items() if count >= FAILURE_THRESHOLD)

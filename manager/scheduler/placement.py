@@ -1,6 +1,7 @@
-"""Placing a group of equal tasks in one pass: spread by preferences first, then by load.
+"""Places a group of identical tasks in one pass, spreading them by placement preferences first and by load second.
 
-Among nodes of one branch the one with the fewest tasks of the service wins, then the one with the fewest tasks at all.
+Within a branch of the spread tree, the node with the fewest tasks of the service wins. Ties go to the node with the fewest tasks
+in total.
 """
 
 from __future__ import annotations
@@ -16,8 +17,11 @@ NodePredicate = Callable[[NodeLoad], bool]
 
 
 class SpreadLeaf:
-    """Nodes, those without a task of the service first: they are taken in the order in which they come, which is by load. Only
-    the others, and those on which the service is in trouble, need a heap."""
+    """Ranks the nodes within one branch of the spread tree.
+
+    Nodes without a task of the service come first, in input order, which is by load. Only the remaining nodes and the faulty ones
+    need a heap.
+    """
 
     def __init__(self, service_id: str, loads: Sequence[NodeLoad], troubled: frozenset[str]) -> None:
         self._service = service_id
@@ -27,10 +31,10 @@ class SpreadLeaf:
         self.count = sum(entry[1] for entry in self._heap)
         heapq.heapify(self._heap)
         self._unused_nodes = (load for load in loads if not self._belongs_in_heap(load))
-        self._next_unused = next(self._unused_nodes, None)  # the first of these
+        self._next_unused = next(self._unused_nodes, None)  # next node that has no task of the service
 
     def best_node(self, fits: NodePredicate) -> NodeLoad | None:
-        """The best node that fits; those that do not leave for good."""
+        """Return the best node that fits. Nodes that do not fit are dropped permanently."""
         while self._next_unused is not None:
             if fits(self._next_unused):
                 return self._next_unused
@@ -43,7 +47,7 @@ class SpreadLeaf:
         return None
 
     def record_placement(self) -> None:
-        """A task was placed on the node that `best` returned."""
+        """Record that a task was placed on the node that `best_node` returned."""
         self.count += 1
         if self._next_unused is not None:
             heapq.heappush(self._heap, self._heap_entry(self._next_unused))
@@ -59,7 +63,7 @@ class SpreadLeaf:
 
 
 class SpreadBranch:
-    """Nodes grouped by the value of one preference; new tasks go where the service has fewest."""
+    """Groups nodes by the value of one preference label. New tasks go to the group with the fewest tasks of the service."""
 
     def __init__(self, children: Sequence[SpreadBranch | SpreadLeaf]) -> None:
         self._heap = [(child.count, number, child) for number, child in enumerate(children)]
@@ -67,7 +71,6 @@ class SpreadBranch:
         self.count: int = sum(child.count for child in children)
 
     def best_node(self, fits: NodePredicate) -> NodeLoad | None:
-        """See Leaf.best."""
         while self._heap:
             load = self._heap[0][-1].best_node(fits)
             if load is not None:
@@ -85,7 +88,7 @@ class SpreadBranch:
 def build_spread_tree(
     service_id: str, loads: Sequence[NodeLoad], keys: Sequence[str], troubled: frozenset[str]
 ) -> SpreadBranch | SpreadLeaf:
-    """The nodes by the values of the spread descriptors `keys`, outermost first. `loads`: those with the fewest tasks first."""
+    """Group the nodes by the spread descriptors in `keys`, outermost first. `loads` must be sorted by ascending task count."""
     if not keys:
         return SpreadLeaf(service_id, loads, troubled)
     groups: dict[str, list[NodeLoad]] = {}
@@ -95,12 +98,15 @@ def build_spread_tree(
 
 
 def spread_labels(spec: TaskSpec) -> list[str]:
-    """The labels to spread over, outermost first."""
+    """Return the labels to spread over, outermost first."""
     return [descriptor for descriptor in _descriptors(spec) if _is_label(descriptor)]
 
 
 def preference_warnings(spec: TaskSpec) -> list[str]:
-    """Warnings about preferences that change nothing, as in Swarm: over the nodes themselves tasks are spread in any case."""
+    """Return warnings for preferences that are ignored, as in Swarm.
+
+    Node attributes get no warning, because tasks are spread over nodes anyway.
+    """
     idle = [text for text in _descriptors(spec) if not _is_label(text) and text not in NODE_ATTRIBUTES]
     return [
         f"the placement preference {text!r} has no effect: use node.labels.<key> or engine.labels.<key>"
@@ -119,7 +125,7 @@ def _is_label(descriptor: str) -> bool:
 
 
 def node_label_value(node: Node, descriptor: str) -> str:
-    """The node's value for node.labels.<key> or engine.labels.<key>; "" where it has none, as a branch of its own."""
+    """Return the node's value for node.labels.<key> or engine.labels.<key>. A missing label yields "", which forms its own branch."""
     group, _, key = descriptor.partition(".labels.")
     labels = node.spec.labels if group == "node" else node.description.engine.labels
     return labels.get(key, "")

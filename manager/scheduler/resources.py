@@ -1,4 +1,4 @@
-"""What tasks reserve: CPUs, memory and a node's generic resources."""
+"""Filters nodes by a task's reservations of CPU, memory and generic resources."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ CPUS, MEMORY = "CPUs", "memory"
 
 
 class ResourceFilter:
-    """What the task reserves is free on the node."""
+    """Requires the task's reservations to fit into the node's unreserved resources."""
 
     fixed = False
 
     def __init__(self, wanted: Reservation) -> None:
         self._reservation = wanted
-        self._max_free: Counter[str] = Counter()  # by kind, what is free on the node that has most of it
-        self._lacking: Counter[str] = Counter()  # by kind, nodes that have too little
+        self._max_free: Counter[str] = Counter()  # by kind, the most that any rejected node has free
+        self._lacking: Counter[str] = Counter()  # by kind, the number of nodes that have too little
 
     def check(self, load: NodeLoad) -> bool:
         has, wanted = load.node.description.resources, self._reservation
@@ -47,7 +47,7 @@ class ResourceFilter:
             self._lacking[kind] += free < wish
 
     def _requested_amounts(self) -> dict[str, int]:
-        """By kind, those alone that there are."""
+        """Return the nonzero reservations by resource kind."""
         generic = {
             resource_kind(one): one.discrete.value if one.discrete else 1 for one in self._reservation.generic_resources
         }

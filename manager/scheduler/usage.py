@@ -1,6 +1,7 @@
-"""What each node already carries: reserved resources, host-mode ports, tasks per service. Derived from a view.
+"""Computes each node's load: reserved resources, host-mode ports and tasks per service.
 
-Kept over reconciliations and forgotten node by node when one of a node's tasks changes; never a source of truth.
+Loads are derived from a view and cached across reconciliations. A node's entry is invalidated when the node or one of its tasks
+changes.
 """
 
 from __future__ import annotations
@@ -20,14 +21,14 @@ NO_RESERVATION = Reservation()
 
 
 class NodeLoad(msgspec.Struct):
-    """One node's load. `place` adds a task to it while a batch is being placed."""
+    """Holds the resources in use on one node. `add_task` updates them while a batch is being scheduled."""
 
     node: Node
     nano_cpus: int = 0
     memory: int = 0
     tasks: int = 0
     services: Counter[str] = msgspec.field(default_factory=Counter)
-    networks: Counter[str] = msgspec.field(default_factory=Counter)  # tasks on each
+    networks: Counter[str] = msgspec.field(default_factory=Counter)  # tasks per network
     ports: set[tuple[str, int]] = msgspec.field(default_factory=set)
     discrete: Counter[str] = msgspec.field(default_factory=Counter)
     named: set[tuple[str, str]] = msgspec.field(default_factory=set)
@@ -49,42 +50,42 @@ class NodeLoad(msgspec.Struct):
 
 
 class NodeLoadCache:
-    """The loads of all nodes.
+    """Caches the loads of all nodes.
 
-    A task that was placed is counted before its commit: `expect` says so, and `changed` tells whether the event that
-    comes back was expected. What has not come back when the next look begins was not committed.
+    A scheduled task is counted before it is committed. `assume` records it, and `task_changed` matches it with the store event
+    that follows. An assumed task with no event by the start of the next pass was not committed.
     """
 
     def __init__(self) -> None:
         self._loads: dict[str, NodeLoad] = {}
-        self._all: list[NodeLoad] | None = None  # as long as none was forgotten
+        self._all: list[NodeLoad] | None = None  # None after an invalidation
         self._assumed: dict[str, str] = {}
 
     def invalidate(self, node_id: str) -> None:
-        """The node changed, came or went, or carries other tasks than it was known to."""
+        """Drop a node's cached load, because the node or its set of tasks has changed."""
         self._loads.pop(node_id, None)
         self._all = None
 
     def clear(self) -> None:
-        """Changes may have been missed."""
+        """Drop everything, because events may have been missed."""
         self._loads, self._all, self._assumed = {}, None, {}
 
     def assume(self, task: Task) -> None:
         self._assumed[task.id] = task.node_id
 
     def task_changed(self, task: Task) -> None:
-        """A task began or ceased to take its node's resources."""
+        """Record that a task started or stopped holding resources on its node."""
         if self._assumed.pop(task.id, None) != task.node_id:
             self.invalidate(task.node_id)
 
     def discard_assumed(self) -> None:
-        """Forget what was expected and did not happen."""
+        """Invalidate the nodes of assumed tasks that were never committed."""
         for node_id in self._assumed.values():
             self.invalidate(node_id)
         self._assumed.clear()
 
     def node_loads(self, view: View) -> list[NodeLoad]:
-        """The load of every node, the same list until one is forgotten."""
+        """Return the load of every node. The same list is returned until the next invalidation."""
         if self._all is None:
             self._all = [self._cached_load(view, node) for node in view.all(Node)]
         return self._all
@@ -105,12 +106,12 @@ def _compute_load(view: View, node: Node) -> NodeLoad:
 
 
 def holds_resources(task: Task) -> bool:
-    """Whether the task takes its node's resources: until its container has ended."""
+    """Return whether the task holds resources on its node, which it does from assignment until its container exits."""
     return TaskState.ASSIGNED.order <= task.status.state.order < TaskState.COMPLETE.order
 
 
 def overlay_network_ids(task: Task) -> Iterator[str]:
-    """The networks whose bridge the task takes a port of; of nodes' own networks nothing is known here."""
+    """Yield the IDs of the overlay networks on which the task uses a bridge port. Node-local networks are not tracked."""
     return (attachment.network_id for attachment in task.networks_attachments if attachment.addresses)
 
 
@@ -123,7 +124,7 @@ def port_keys(ports: Iterable[PortConfig]) -> list[tuple[str, int]]:
 
 
 def claim_generic_resources(load: NodeLoad, wanted: list[GenericResource]) -> list[GenericResource] | None:
-    """Choose generic resources of the node for a task that wants so many of each kind; None where there are too few."""
+    """Select generic resources on the node that satisfy `wanted`, or return None if there are too few."""
     claimed: list[GenericResource] = []
     for want in wanted:
         kind, count = resource_kind(want), want.discrete.value if want.discrete else 1
@@ -136,7 +137,7 @@ def claim_generic_resources(load: NodeLoad, wanted: list[GenericResource]) -> li
 
 
 def free_generic_resources(load: NodeLoad, kind: str) -> int:
-    """How many of the node's generic resources of this kind no task has."""
+    """Return how many of the node's generic resources of this kind are unclaimed."""
     offers = [offer for offer in load.node.description.resources.generic_resources if resource_kind(offer) == kind]
     named = sum((kind, offer.named.value) not in load.named for offer in offers if offer.named)
     return named + sum(offer.discrete.value for offer in offers if offer.discrete) - load.discrete[kind]

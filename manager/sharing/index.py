@@ -1,10 +1,12 @@
-"""Which nodes hold or receive which blobs, and whom the next one gets a blob from. Pure: no clock, no network.
+"""Indexes which nodes have or are downloading each blob, and chooses the source of each download. There is no I/O and no clock.
 
-A blob that nobody has is fetched from the upstream by the first node that asks; each later one gets the newest of those that
-receive it as its parent, and streams from it while it still arrives: a chain. A node keeps its place in the chain as long as
-it receives, and only nodes before it can be its parents, so there are no circles, whoever dies. Nodes that have all of it
-are taken first where nobody fetches from them. One of these may have just removed it and ask for it itself: it is not sent to those that
-were sent to it. A chain branches after SEGMENT nodes, so that it does not grow too long.
+The first node to request a blob that no node has fetches it from the upstream registry. Each later node gets the most recent
+downloader as its parent and streams from it while the data is still arriving, which forms a chain. A node keeps its position
+while it downloads, and only earlier nodes can be its parent, so no failure can create a cycle. A chain branches every
+SEGMENT_LENGTH nodes to limit its depth.
+
+Idle nodes that have the complete blob are preferred. Such a node may have just deleted the blob and request it too, in which case
+it is never directed to one of its own descendants.
 """
 
 from __future__ import annotations
@@ -17,22 +19,22 @@ from msgspec.structs import astuple
 
 from common.wire import IncomingBlob
 
-SEGMENT_LENGTH = 32  # nodes of a chain, one behind the other, before a new branch begins
-MAX_HOLDERS_PER_BLOB = 64  # nodes that are remembered as holding one blob
-MAX_BLOBS = 1_000_000  # blobs that are known; those that were not asked or told of for the longest time go first
-DOWNLOAD_REPORT_TIMEOUT = 30.0  # seconds after which a node that does not say so any more is not receiving
-MAX_CHAIN_SCAN = 64  # nodes of the chain that are looked at for one question
+SEGMENT_LENGTH = 32  # nodes in a chain before a new branch starts
+MAX_HOLDERS_PER_BLOB = 64
+MAX_BLOBS = 1_000_000  # the least recently used are evicted
+DOWNLOAD_REPORT_TIMEOUT = 30.0  # seconds without a report before a download is considered dead
+MAX_CHAIN_SCAN = 64  # nodes examined per request
 
 
 class SourceChoice(msgspec.Struct, frozen=True):
-    """`node`: the parent; `upstream`: fetch it from there; neither: nobody has it, and the upstream is no choice."""
+    """Identifies where to fetch a blob: from the peer `node`, or from the `upstream` registry. If neither is set, there is no source."""
 
     node: str = ""
     upstream: bool = False
 
 
 class _ChainLink:
-    """A node's place in a chain."""
+    """A downloading node's position in a chain, which is a doubly linked list."""
 
     __slots__ = ("after", "before", "node", "number", "parent", "public", "seen")
 
@@ -47,7 +49,7 @@ class _ChainLink:
 
 
 class _BlobEntry:
-    """One blob: `holders` have all of it (node → whether anybody may have it), `receivers` some of it."""
+    """Tracks one blob. `holders` have all of it (node ID → whether it is public), and `receivers` are downloading it."""
 
     __slots__ = ("children", "count", "holders", "last", "numbers", "receivers")
 
@@ -87,7 +89,7 @@ class _BlobEntry:
             self.count = 0
 
     def is_descendant(self, node: str, other: str) -> bool:
-        """Whether `node` waits for `other`, at once or through more nodes."""
+        """Return whether `node` downloads from `other`, directly or transitively."""
         while self.children[other] and (receiver := self.receivers.get(node)) is not None:
             if (node := receiver.parent) == other:
                 return True
@@ -98,13 +100,12 @@ class _BlobEntry:
         self.children[parent] += 1
 
     def detach_children(self, parent: str) -> None:
-        """Nobody fetches from it any more."""
+        """Detach all nodes that download from `parent`."""
         for receiver in self.receivers.values() if self.children[parent] else ():
             if receiver.parent == parent:
                 self.detach_from_parent(receiver)
 
     def detach_from_parent(self, receiver: _ChainLink) -> None:
-        """It fetches from its parent no more."""
         if receiver.parent:
             self.children[receiver.parent] -= 1
             if self.children[receiver.parent] <= 0:
@@ -113,7 +114,10 @@ class _BlobEntry:
 
 
 class BlobIndex:
-    """`lives` says whether a node can be fetched from at all. Digests are raw bytes; `now` in seconds of any one clock."""
+    """Tracks blob locations.
+
+    `lives` returns whether a node can serve blobs. Digests are raw bytes, and `now` is in seconds on any one clock.
+    """
 
     def __init__(self, lives: Callable[[str], bool]) -> None:
         self._is_alive = lives
@@ -129,12 +133,12 @@ class BlobIndex:
         self._blobs.clear()
 
     def holders(self, digest: bytes) -> list[str]:
-        """The nodes that hold all of a blob and live, those first that were told last."""
+        """Return the live nodes that have the complete blob, most recently reported first."""
         blob = self._blobs.get(digest)
         return [node for node in reversed(blob.holders) if self._is_alive(node)] if blob else []
 
     def add_holder(self, node: str, digest: bytes, *, public: bool) -> None:
-        """The node holds all of the blob."""
+        """Record that the node has the complete blob."""
         blob = self._touch(digest)
         blob.remove_receiver(node)
         blob.holders.pop(node, None)
@@ -144,16 +148,17 @@ class BlobIndex:
             del blob.holders[gone]
 
     def remove_holder(self, node: str, digest: bytes) -> None:
-        """The node neither holds nor receives the blob any more."""
+        """Record that the node neither has nor is downloading the blob."""
         if (blob := self._blobs.get(digest)) is not None:
             blob.remove_receiver(node)
             blob.holders.pop(node, None)
             self._drop_if_empty(digest, blob)
 
     def record_downloads(self, node: str, arriving: Iterable[IncomingBlob], now: float) -> None:
-        """The node goes on receiving these. What it has from an upstream may be news: another leader sent it there.
+        """Record that the node is still downloading these blobs.
 
-        Others keep out until they ask: who is before them is not known.
+        An unknown download from the upstream, which a previous leader directed, is added to the chain. Other unknown downloads
+        are ignored until the node requests a source, because their position is unknown.
         """
         for digest, public, upstream in map(astuple, arriving):
             blob = self._blobs.get(digest) or _BlobEntry()
@@ -176,19 +181,20 @@ class BlobIndex:
         upstream: bool = True,
         joins: bool = True,
     ) -> SourceChoice:
-        """From whom `node` is to get the blob.
+        """Choose the source from which `node` should fetch the blob.
 
-        `proved`: it may have private ones; `public`: it receives it as one that anybody may have. `avoid`: nodes that failed
-        it. Without `upstream` that failed it too. With `joins` it counts as receiving it from now on.
+        `proved` means that the node may access private blobs, and `public` that its download may be served to any node. `avoid`
+        lists peers that have failed it, and `upstream` is False if the upstream has failed too. With `joins`, the node is
+        recorded as downloading the blob.
         """
         blob = self._touch(digest)
         blob.holders.pop(node, None)
         receiver = blob.receivers.get(node)
         if receiver is not None:
-            if not upstream and not receiver.parent:  # it has just failed there, and has sent its followers away
+            if not upstream and not receiver.parent:  # its upstream fetch failed, and it has disconnected its children
                 blob.detach_children(node)
             blob.detach_from_parent(receiver)
-            if not upstream:  # others may reach it: they must not wait for this one
+            if not upstream:  # other nodes may reach the upstream and must not wait for this one
                 blob.remove_receiver(node)
                 receiver = None
         parent = self._choose_parent(blob, receiver, node, now, proved, avoid)
@@ -217,7 +223,7 @@ class BlobIndex:
         return best
 
     def _parent_candidates(self, blob: _BlobEntry, receiver: _ChainLink | None, now: float) -> Iterator[_ChainLink]:
-        """Whom a node may follow, best first; who fell silent loses its place."""
+        """Yield the downloaders that could be the node's parent, best first. Stale and dead ones are removed from the chain."""
         number = receiver.number if receiver else blob.count
         if (
             number
@@ -237,7 +243,7 @@ class BlobIndex:
             other = before
 
     def _touch(self, digest: bytes) -> _BlobEntry:
-        """The blob, as the one that was of interest last."""
+        """Return the blob's entry, creating it if necessary, and mark it as most recently used."""
         blob = self._blobs.pop(digest, None) or _BlobEntry()
         self._blobs[digest] = blob
         if len(self._blobs) > MAX_BLOBS:

@@ -1,8 +1,8 @@
-"""The index of blobs at work: kept by the leader alone, so that a blob has one chain per cluster, and fed by all managers.
+"""Serves the blob index. Only the leader keeps it, so that each blob has one download chain per cluster.
 
-Workers tell and ask over their sessions; a manager that does not lead passes both on. Nothing of this is in the store: a new
-leader knows nothing, and the workers tell it again (Recount): questions wait for that, so that not all nodes turn to the upstream at once.
-Where no leader can be asked for longer, blobs come from there.
+Workers send reports and source requests over their sessions, and followers forward both to the leader. The index is not in the
+store, so after an election all workers report their blobs again (wire.Recount). Requests wait for these reports, so that the
+nodes do not all fall back to the upstream registry together. They do fall back if no leader is reachable for LEADER_WAIT_TIMEOUT.
 """
 
 from __future__ import annotations
@@ -24,24 +24,20 @@ from manager.sharing.index import BlobIndex, SourceChoice
 from manager.store.base import Store
 
 REPORT_PATH, SOURCE_PATH, HOLDERS_PATH = "/shoal/v1/content/holds", "/shoal/v1/content/ask", "/shoal/v1/content/holders"
-LEADER_POLL_INTERVAL = 0.25  # seconds between looks at who leads
-BATCH_DELAY = 0.02  # seconds in which what workers tell is collected for the leader
-LEADER_REQUEST_TIMEOUT = 5.0  # seconds that the leader may take to answer
-LEADER_WAIT_TIMEOUT = (
-    5.0  # seconds for which a question waits for a new leader, and after which there is hardly one soon
-)
-INDEX_WARMUP_PERIOD = 2.5  # seconds in which a new leader is told who holds what
-MAX_PENDING_REPORTS = (
-    10_000  # messages of workers that wait for the leader: those that are too many are told again later
-)
-MAX_MESSAGE_SIZE = 64 << 20  # bytes of one message between managers
-MISDIRECTED_REQUEST = 421  # the status of a manager that does not lead
+LEADER_POLL_INTERVAL = 0.25  # seconds
+BATCH_DELAY = 0.02  # seconds to collect reports before forwarding them
+LEADER_REQUEST_TIMEOUT = 5.0  # seconds
+LEADER_WAIT_TIMEOUT = 5.0  # seconds; also the leaderless time after which requests stop waiting
+INDEX_WARMUP_PERIOD = 2.5  # seconds for workers to report to a new leader
+MAX_PENDING_REPORTS = 10_000  # on overflow, all workers are asked to report again
+MAX_MESSAGE_SIZE = 64 << 20  # bytes, between managers
+MISDIRECTED_REQUEST = 421  # returned by a manager that is not the leader
 
 T = TypeVar("T")
 
 
 class ForwardedReports(msgspec.Struct, frozen=True):
-    """What workers told, by the order in which they did: (node id, message)."""
+    """Holds the (node ID, report) pairs that are forwarded to the leader, in order of arrival."""
 
     messages: list[tuple[str, wire.Holds]]
 
@@ -52,7 +48,7 @@ class ForwardedSourceRequest(msgspec.Struct, frozen=True):
 
 
 class BlobTracker:
-    """`recount` has all workers of this manager tell their blobs again. `clock` is monotonic."""
+    """Tracks which nodes have which blobs. `recount` makes this manager's workers report all their blobs again. `clock` is monotonic."""
 
     def __init__(
         self,
@@ -70,9 +66,9 @@ class BlobTracker:
         self._index = BlobIndex(lambda node_id: bool(self._peer_address(node_id)))
         self._pending_reports: list[tuple[str, wire.Holds]] = []
         self._has_pending = asyncio.Event()
-        self._synced_leader: str | None = None  # the leader that knows what this manager's workers hold
-        self._leader_seen_at = clock()  # when there was a leader the last time
-        self._warmup_deadline = 0.0  # when the leader has been told by all
+        self._synced_leader: str | None = None  # the leader that has the reports of this manager's workers
+        self._leader_seen_at = clock()  # when a leader was last known
+        self._warmup_deadline = 0.0  # when all workers should have reported to the new leader
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -87,7 +83,7 @@ class BlobTracker:
         return grants.derive_grant_key(key, node_id, salt) if key else b""
 
     def handle_report(self, node_id: str, message: wire.Holds) -> None:
-        """A worker told what it holds."""
+        """Apply a worker's blob report, or queue it for the leader."""
         if self._check_leadership():
             self._apply_report(node_id, message)
         elif len(self._pending_reports) < MAX_PENDING_REPORTS:
@@ -97,7 +93,7 @@ class BlobTracker:
             self._synced_leader = None
 
     async def find_source(self, node_id: str, question: wire.BlobSourceRequest) -> wire.BlobSourceReply:
-        """A worker's question, answered by the leader; without one the worker may have the blob from the upstream."""
+        """Return the leader's response to a worker's source request. If there is no leader, direct the worker to the upstream."""
         self._check_leadership()
         asked = self._clock()
         while self._clock() < min(asked, self._leader_seen_at) + LEADER_WAIT_TIMEOUT:
@@ -115,7 +111,7 @@ class BlobTracker:
         return msgspec.msgpack.decode(answer, type=wire.BlobSourceReply)
 
     async def holders(self, digest: bytes) -> list[str]:
-        """Ids of the living nodes that hold all of the blob. Raises Unavailable where no leader can be asked."""
+        """Return the IDs of the live nodes that have the complete blob. Raises Unavailable if no leader is reachable."""
         if self._check_leadership():
             return self._index.holders(digest)
         answer = await self._other_managers.call_leader(
@@ -124,7 +120,7 @@ class BlobTracker:
         return msgspec.json.decode(answer, type=list[str])
 
     async def run(self) -> None:
-        """Pass on what workers tell, and have them tell it again to each new leader, for ever."""
+        """Forward worker reports to the leader, and request full reports after each leader change."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._forward_reports(), name="pass on who holds what")
             group.create_task(self._watch_leader(), name="leader of the shared cache")
@@ -135,7 +131,7 @@ class BlobTracker:
             await asyncio.sleep(LEADER_POLL_INTERVAL)
 
     def _check_leadership(self) -> bool:
-        """Whether this manager does. Who leads since a moment ago has to be told anew by all workers."""
+        """Return whether this manager is the leader. If the leader has changed, reset the index and request full reports."""
         leader, now = self._other_managers.leader(), self._clock()
         if leader != self._synced_leader:
             self._index.clear()
@@ -161,7 +157,7 @@ class BlobTracker:
             except Unavailable:
                 await asyncio.sleep(LEADER_REQUEST_TIMEOUT)
                 if not self._check_leadership():
-                    self._synced_leader = None  # what was lost is told again
+                    self._synced_leader = None  # forces full reports, which replace the lost ones
 
     def _apply_report(self, node_id: str, message: wire.Holds) -> None:
         for digest in message.lost:
@@ -172,7 +168,10 @@ class BlobTracker:
         self._index.record_downloads(node_id, message.receiving, self._clock())
 
     async def _choose_source(self, asked: ForwardedSourceRequest) -> wire.BlobSourceReply:
-        """From a leader that has just begun to lead, after it has heard who has the blob. Raises Unavailable where it leads no more."""
+        """Choose a source.
+
+        A new leader first waits for reports about an unknown blob. Raises Unavailable if it loses leadership while waiting.
+        """
         question = asked.question
         while self._clock() < self._warmup_deadline and question.digest not in self._index:
             await asyncio.sleep(LEADER_POLL_INTERVAL)
@@ -200,7 +199,7 @@ class BlobTracker:
         )
 
     def grant_source(self, node_id: str, asker: str, digest: str) -> wire.BlobSourceReply:
-        """The node as who the asker gets a blob from that somebody else knows it to hold. Without an address it is not there."""
+        """Return a reply that lets `asker` fetch a blob from a node known to have it. The address is empty if that node is unavailable."""
         question = wire.BlobSourceRequest(id="", digest=bytes.fromhex(digest.removeprefix("sha256:")), proved=True)
         return self._build_reply(SourceChoice(node=node_id), asker, question)
 
@@ -208,7 +207,7 @@ class BlobTracker:
         node = self._store.view().get(Node, node_id)
         return node.description.peers if node is not None and node.status.state == "ready" else ""
 
-    # -- for other managers
+    # -- requests from other managers
 
     async def _serve_reports(self, request: web.Request) -> web.Response:
         told = await _decode_body(request, ForwardedReports)

@@ -1,1 +1,4 @@
-"""Sign-in by an OpenID Connect provider: who it says that somebody is."""
+"""Authenticates users through an OpenID Connect provider, using the authorization code flow with PKCE.
+
+manager/signin/provider.py calls the provider, and manager/signin/idtoken.py validates the ID tokens that it returns.
+"""

@@ -1,4 +1,4 @@
-"""ID tokens: signed by the provider, for this cluster, at present (OpenID Connect Core, 3.1.3.7)."""
+"""Validates the signature, audience and lifetime of ID tokens (OpenID Connect Core, section 3.1.3.7)."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from common.errors import Unauthorized
 if TYPE_CHECKING:
     from jwt import PyJWKSet
 
-MAX_CLOCK_SKEW = 60.0  # seconds by which the provider's clock may differ
+MAX_CLOCK_SKEW = 60.0  # seconds
 _ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")
-# None by a shared secret: with a public key taken for one, everybody could sign.
+# HMAC algorithms are excluded: anyone could sign a token by using the public key as the shared secret.
 _REQUIRED_CLAIMS = ("iss", "sub", "aud", "exp", "iat")
 
 
 def signing_key_id(token: str) -> str | None:
-    """Of the key that it says it is signed by. Raises Unauthorized."""
+    """Return the unverified key ID from the token's header. Raises Unauthorized."""
     import jwt
 
     try:
@@ -27,7 +27,7 @@ def signing_key_id(token: str) -> str | None:
 
 
 def verify_id_token(token: str, keys: PyJWKSet, issuer: str, client: str, nonce: str | None = None) -> dict[str, Any]:
-    """What it says, once all of it is proved. `nonce`: of the sign-in; None where a session is renewed. Raises Unauthorized."""
+    """Verify the token and return its claims. `nonce` comes from the sign-in, and is None for a refresh. Raises Unauthorized."""
     import jwt
 
     named = signing_key_id(token)
@@ -48,7 +48,7 @@ def verify_id_token(token: str, keys: PyJWKSet, issuer: str, client: str, nonce:
         jwt.InvalidTokenError,
         TypeError,
         ValueError,
-    ) as error:  # the latter for a key of another kind than the algorithm's
+    ) as error:  # the last two mean that the key type does not match the algorithm
         raise _invalid_token_error(error) from None
     several = isinstance(found["aud"], list) and len(found["aud"]) > 1
     if found.get("azp", None if several else client) != client:

@@ -1,4 +1,4 @@
-"""The OpenID Connect provider of the settings, as a manager asks it: where to sign in, and who somebody is."""
+"""Calls the configured OpenID Connect provider to build sign-in URLs and identify users."""
 
 from __future__ import annotations
 
@@ -23,17 +23,17 @@ from manager.signin import idtoken
 if TYPE_CHECKING:
     from jwt import PyJWKSet
 
-REQUEST_TIMEOUT = 10.0  # seconds for each answer
-CACHE_TTL = 3600.0  # seconds for which its description and keys are remembered
-KEY_REFETCH_INTERVAL = 30.0  # seconds after which keys are fetched again for a token whose key is unknown
-_MAX_RESPONSE_BYTES = 1 << 20  # bytes of an answer
-_MAX_ERROR_LENGTH = 200  # characters of a refusal
+REQUEST_TIMEOUT = 10.0  # seconds
+CACHE_TTL = 3600.0  # seconds to cache the discovery document and keys
+KEY_REFETCH_INTERVAL = 30.0  # minimum seconds between key fetches for an unknown key ID
+_MAX_RESPONSE_BYTES = 1 << 20
+_MAX_ERROR_LENGTH = 200  # characters
 T = TypeVar("T")
 _SCOPES = ("openid", "profile", "email", "groups", "offline_access")
 
 
 class DiscoveryDocument(msgspec.Struct, frozen=True):
-    """What of the provider's discovery document is used (OpenID Connect Discovery, 3)."""
+    """Holds the fields used from the provider's discovery document (OpenID Connect Discovery, section 3)."""
 
     issuer: str
     authorization_endpoint: str
@@ -51,7 +51,7 @@ class _TokenResponse(msgspec.Struct, frozen=True):
 
 
 class OidcIdentity(NamedTuple):
-    """`refresh` is the token by which the provider can be asked again; "" where it gives none."""
+    """Identifies a signed-in user. `refresh` is the refresh token, or "" if the provider issued none."""
 
     subject: str
     name: str
@@ -60,7 +60,7 @@ class OidcIdentity(NamedTuple):
 
 
 class OidcProvider:
-    """`settings.oidc_issuer` is not empty."""
+    """Calls the provider at `settings.oidc_issuer`, which must be set."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -68,10 +68,10 @@ class OidcProvider:
         self._lock = asyncio.Lock()
         self._discovery: DiscoveryDocument | None = None
         self._keys: PyJWKSet | None = None
-        self._discovery_fetched_at = self._keys_fetched_at = 0.0  # when, on the monotonic clock
+        self._discovery_fetched_at = self._keys_fetched_at = 0.0  # monotonic time
 
     async def authorization_url(self) -> str:
-        """Where a browser signs in; what is of one sign-in alone has to be added. Raises Unavailable."""
+        """Return the sign-in URL, to which the caller adds the per-request parameters. Raises Unavailable."""
         known = await self._get_discovery()
         scopes = self._settings.oidc_scopes or [name for name in _SCOPES if name in known.scopes_supported]
         scope = " ".join(dict.fromkeys(["openid", *scopes]))
@@ -79,7 +79,7 @@ class OidcProvider:
         return str(URL(known.authorization_endpoint).update_query(about))
 
     async def redeem_code(self, code: str, verifier: str, redirect: str, nonce: str) -> OidcIdentity:
-        """Who has signed in. Raises Unauthorized, Unavailable."""
+        """Exchange an authorization code for the user's identity. Raises Unauthorized or Unavailable."""
         tokens = await self._request_tokens(
             grant_type="authorization_code", code=code, code_verifier=verifier, redirect_uri=redirect
         )
@@ -88,7 +88,7 @@ class OidcProvider:
         return await self._build_identity(tokens, await self._verify_claims(tokens.id_token, nonce))
 
     async def refresh_identity(self, refresh: str, subject: str) -> OidcIdentity:
-        """What the provider says now of who signed in before. Raises Unauthorized where it does not know him any more, Unavailable."""
+        """Fetch a user's current identity with a refresh token. Raises Unauthorized if the provider rejects it, or Unavailable."""
         tokens = await self._request_tokens(grant_type="refresh_token", refresh_token=refresh)
         found = await self._verify_claims(tokens.id_token) if tokens.id_token else {"sub": subject}
         if found["sub"] != subject:
@@ -97,7 +97,7 @@ class OidcProvider:
         return person if person.refresh else person._replace(refresh=refresh)
 
     async def _build_identity(self, tokens: _TokenResponse, found: dict[str, Any]) -> OidcIdentity:
-        """Providers may tell the rest where they are asked for it, and not in the ID token."""
+        """Build the identity from the claims, querying the userinfo endpoint for any that the ID token lacks."""
         wanted = {self._settings.oidc_groups_claim, self._settings.oidc_name_claim}
         known = await self._get_discovery()
         if not wanted <= found.keys() and known.userinfo_endpoint and tokens.access_token:
@@ -129,7 +129,7 @@ class OidcProvider:
             return self._discovery
 
     async def _get_signing_keys(self, wanted: str | None) -> PyJWKSet:
-        """Providers change their keys: those are fetched again for a token that names another one, but not each time."""
+        """Return the signing keys. Providers rotate them, so an unknown key ID triggers a rate-limited refetch."""
         from jwt import PyJWKSet, PyJWTError
 
         known = await self._get_discovery()
@@ -160,7 +160,7 @@ class OidcProvider:
         )
 
     async def _request(self, method: str, address: str, **options: Any) -> bytes:
-        """JSON. Raises Unauthorized where the provider refuses a code or a token, Unavailable."""
+        """Send a request and return the JSON body. Raises Unauthorized if the provider rejects a code or token, or Unavailable."""
         try:
             url = URL(address)
             if url.scheme != "https" and not is_loopback(url.authority):
@@ -182,7 +182,7 @@ class OidcProvider:
 
 
 def _decode_response(text: bytes, kind: type[T]) -> T:
-    """Raises Unavailable."""
+    """Decode a JSON response. Raises Unavailable."""
     try:
         return msgspec.json.decode(text, type=kind)
     except msgspec.MsgspecError as error:
@@ -190,7 +190,7 @@ def _decode_response(text: bytes, kind: type[T]) -> T:
 
 
 def _parse_error(status: int, text: bytes) -> ShoalError:
-    """RFC 6749, 5.2. Only a refused grant is the user's matter; all else is between this cluster and the provider."""
+    """Convert an error response (RFC 6749, section 5.2). Only `invalid_grant` concerns the user; other errors become Unavailable."""
     try:
         said = msgspec.json.decode(text, type=dict[str, Any])
     except msgspec.MsgspecError:
@@ -203,7 +203,7 @@ def _parse_error(status: int, text: bytes) -> ShoalError:
 
 
 def _read_client_secret(file: str) -> str:
-    """Raises Unavailable."""
+    """Read the client secret, or return "" if no file is configured. Raises Unavailable."""
     try:
         return read_text(file).strip() if file else ""
     except (OSError, ValueError) as error:

@@ -1,1 +1,8 @@
-"""Stacks: a compose project as one transaction of services, networks, secrets and configs. Pure functions of a view."""
+"""Deploys a compose project as a single transaction over services, networks, secrets and configs.
+
+manager/stacks/prepared.py translates the project to specs. manager/stacks/deploying.py compares them with the current state and
+returns the store changes, together with a plan that describes them. Each object is validated against an overlay view that
+includes the changes planned before it. A deploy that changes the project adds a revision, which a rollback can deploy again.
+
+This package does no I/O: callers commit the changes, or discard them for a dry run.
+"""

@@ -1,4 +1,4 @@
-"""Tasks that have ended, and that nothing starts again but the next deploy: as docker compose starts what has exited."""
+"""Reruns finished tasks on the next deploy or start, as `docker compose up` restarts exited containers."""
 
 from __future__ import annotations
 
@@ -14,8 +14,7 @@ from manager.validation.accepted import advance_job_iteration
 
 
 def start_service(view: View, service: Service, ids: IdGenerator) -> Sequence[Put]:
-    """A service that was stopped has tasks again, and one whose tasks have ended for good has new ones. They wait for what the service
-    depends on."""
+    """Return the changes that start a stopped service or rerun its finished tasks. New tasks wait for the service's dependencies."""
     if service.stopped:
         return (Put(replace(service, stopped=False, cleared=(0, 0))),)
     if is_job(service):
@@ -26,14 +25,16 @@ def start_service(view: View, service: Service, ids: IdGenerator) -> Sequence[Pu
 
 
 def finished_tasks(view: View, service: Service) -> list[Task]:
-    """The last one of each slot that is left at that."""
+    """Return the last task of each slot that has finished and will not be restarted."""
     slots = group_by_slot(view.find(Task, "service", service.id)).values()
     return [tasks[-1] for tasks in slots if not any(map(should_run, tasks)) and is_slot_finished(service, tasks)]
 
 
 def rerun_tasks(view: View, service: Service, tasks: list[Task], ids: IdGenerator) -> tuple[Put, ...]:
-    """Successors, which wait for what the service depends on as those before them did. Those belong to no version any more: they would
-    count as done."""
+    """Return the changes that replace `tasks` with new ones, which wait for the service's dependencies again.
+
+    The old tasks get an invalid spec version, so that they no longer count as completed.
+    """
     service = replace(service, cleared=(0, 0))
     old = (replace(task, spec=task_spec(view, task), spec_version=Version(index=-1)) for task in tasks)
     new = (new_task(service, ids(), slot=task.slot, node_id="" if task.slot else task.node_id) for task in tasks)

@@ -1,6 +1,6 @@
-"""Services that an earlier release deployed, and whose files are as they were then: they stay as that release read them.
+"""Keeps an earlier release's interpretation of services whose compose definition has not changed since it deployed them.
 
-Otherwise the first deploy after an upgrade would restart tasks, and take restarts from services that had them.
+Otherwise the first deploy after an upgrade would restart tasks and drop the restart policy of some services.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from manager.stacks.prepared import PreparedDeployment, prepare_deployment
 from manager.stacks.revisions import find_stack
 from manager.store.base import View
 
-STACK_DEPLOY_NOTE = "stack deploy"  # the note of a revision that was read in that way by intent
+STACK_DEPLOY_NOTE = "stack deploy"  # note on revisions that use the old interpretation on purpose
 
 
 def keep_legacy_services(view: View, prepared: PreparedDeployment) -> PreparedDeployment:
-    """With those services as they are. Raises Conflict, InvalidArgument."""
+    """Return `prepared` with unchanged services in their legacy interpretation. Raises Conflict, InvalidArgument."""
     name, wanted = prepared.name, prepared.deployment
     stack = find_stack(view, name)
     present = (
@@ -43,6 +43,6 @@ def keep_legacy_services(view: View, prepared: PreparedDeployment) -> PreparedDe
 
 
 def _comparable_service(service: dict[str, Any]) -> dict[str, Any]:
-    """Without the number of tasks, which command lines change, too."""
+    """Normalize a service for comparison, ignoring the replica count, which the CLI can also change."""
     deploy = check_map(service.get("deploy"), "deploy")
     return {**service, "deploy": {**deploy, "labels": as_labels(deploy.get("labels"), "deploy"), "replicas": None}}

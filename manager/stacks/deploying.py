@@ -1,4 +1,4 @@
-"""A project and the present state → one transaction that makes the one of the other, and what it changes."""
+"""Computes the transaction that brings a stack in line with a project, and the plan that describes it."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class PlannedDeploy(NamedTuple):
 def plan_deploy(
     view: View, prepared: PreparedDeployment, vault: Vault, *, note: str = "", ids: Callable[[], str] = object_id
 ) -> PlannedDeploy:
-    """Raises Refused with everything that is wrong."""
+    """Return the plan and the store changes for a deploy. Raises DeployRejected with all errors found."""
     prepared = keep_legacy_services(view, prepared)
     if prepared.deployment.only and not prepared.found.faults:
         prepared = select_services(view, prepared)
@@ -73,7 +73,7 @@ def plan_deploy(
 
 
 class _DeployPlanner:
-    """Each part is checked against the state as the parts before it leave it."""
+    """Plans each object in turn, validating it against the state that the earlier changes produce."""
 
     def __init__(self, view: View, prepared: PreparedDeployment, vault: Vault, ids: Callable[[], str]) -> None:
         name, wanted, found, services, spared = prepared
@@ -97,11 +97,11 @@ class _DeployPlanner:
         self._remove_orphans(Config, found.configs.values())
 
     def _plan_object(self, where: str, make: Callable[..., ObjectPlan], *given: Any) -> None:
-        """Add a part. What the cluster refuses is a fault of that place in the file."""
+        """Plan one object with `make`. Record a failure as an error at location `where` in the compose file."""
         try:
             part = make(*given)
         except (NotFound, MissingReference) as error:
-            if not self.errors:  # else it may be what is wrong already
+            if not self.errors:  # otherwise it may be caused by an earlier error
                 self.errors.append(error if isinstance(error, ComposeError) else ComposeError(where, error.message))
         except ComposeError as fault:
             self.errors.append(fault)
@@ -142,7 +142,7 @@ class _DeployPlanner:
         names = {spec.name.lower() for spec in wanted.values()}
         for name, service in present.items():
             if name in names:
-                self._planned_view.put(_without_ports(service))  # one may take the port that another leaves
+                self._planned_view.put(_without_ports(service))  # a service may take over a port that another releases
             elif not (service.pending_delete or self._deployment.only or service.spec.name in spared):
                 step = PlanStep(kind="service", name=service.spec.name, action="remove")
                 self._add_object_plan(ObjectPlan(step, tuple(service_removal_changes(self._view, service))))
@@ -167,7 +167,7 @@ class _DeployPlanner:
             )
 
     def _remove_orphans(self, kind: type[Any], wanted: Iterable[dict[str, Any]]) -> None:
-        """What the project has no more goes when nothing uses it any more: a loop sees to that."""
+        """Mark objects that are no longer in the project for deletion. A control loop deletes them when they are unused."""
         names = {request["Name"].lower() for request in wanted}
         for object in self._view.all(kind):
             ours = object.spec.labels.get(STACK_LABEL) == self._stack_name and not object.pending_delete
@@ -177,7 +177,7 @@ class _DeployPlanner:
 
 
 def _without_allocated_ports(service: Service) -> Service:
-    """With the ports that it is to publish, not those that it still does."""
+    """Clear the service's allocated ports, so that only the ports in its spec count."""
     return replace(service, endpoint=replace(service.endpoint, ports=[]))
 
 

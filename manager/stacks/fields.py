@@ -1,4 +1,4 @@
-"""What differs between two specs, field by field, in the words of compose files."""
+"""Compares two specs field by field, and names the fields as compose files do."""
 
 from __future__ import annotations
 
@@ -63,8 +63,9 @@ _HIDDEN_FIELDS = {
     "Traefik",
     *(f"deploy.labels.{label}" for label in (COMPOSE_MODE_LABEL, IMAGE_LABEL, VOLUMES_RENEWED_LABEL)),
 }
-_IMPLICIT_DEFAULTS = {f"{_TASK_PREFIX}RestartPolicy.Condition": "any"}  # what holds where a field is left out
+_IMPLICIT_DEFAULTS = {f"{_TASK_PREFIX}RestartPolicy.Condition": "any"}  # values of omitted fields
 _DURATION_FIELDS = ("Autoscale.DownAfter", "Schedule.StartDeadline", "Canary.Quiet")
+# keys that identify list entries
 _LIST_ENTRY_KEYS = (
     "Service",
     "SecretName",
@@ -74,11 +75,11 @@ _LIST_ENTRY_KEYS = (
     "TargetPort",
     "PathInContainer",
     "Host",
-)  # of entries in lists
+)
 
 
 class FieldChange(Spec, frozen=True, kw_only=True):
-    """`old` and `new` are as text, "" where there is nothing."""
+    """A changed field. `old` and `new` are formatted values, or "" if unset."""
 
     name: str
     old: str = ""
@@ -95,7 +96,7 @@ def diff_structs(old: msgspec.Struct, new: msgspec.Struct) -> list[FieldChange]:
 
 
 def _with_network_names(view: View, spec: ServiceSpec) -> dict[str, Any]:
-    """The spec with its networks' names instead of their ids."""
+    """Convert a spec to a dict, with network names instead of IDs."""
     raw: dict[str, Any] = msgspec.to_builtins(spec)
     for attachment in raw.get("TaskTemplate", {}).get("Networks", ()):
         network = view.get(Network, attachment["Target"])
@@ -127,7 +128,7 @@ def _compose_name(path: str) -> str:
 
 
 def _flatten(value: Any, path: str) -> Iterator[tuple[str, str]]:
-    """(path, text) of every single value; entries of lists go by what they are known by."""
+    """Yield (path, text) for each leaf value. List entries are addressed by their identifying key if they have one."""
     if isinstance(value, dict):
         for key, item in value.items():
             yield from _flatten(item, f"{path}.{key}" if path else key)

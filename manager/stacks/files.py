@@ -1,6 +1,8 @@
-"""Secrets and configs of a stack. They follow their content: other content makes a new one of the same name, and services roll to it.
+"""Plans a stack's secrets and configs.
 
-The one before keeps its content under another name for as long as a service may need it, or go back to it.
+Changed content creates a new object with the same name, and services are updated to use it.
+
+The old object is renamed and retained for as long as a service uses it or could roll back to it.
 """
 
 from __future__ import annotations
@@ -23,11 +25,11 @@ from manager.validation.confinement import check_stack_prefix
 from manager.validation.files import check_config, check_secret
 
 SecretOrConfig = Secret | Config
-_MAX_NAME_LENGTH = 64  # characters of a name
+_MAX_NAME_LENGTH = 64
 
 
 class FileKind(NamedTuple):
-    """What differs between secrets and configs. `sealed` makes a spec fit for the store, `data` gives its content."""
+    """The differences between secrets and configs. `sealed` prepares a spec for storage, and `data` returns an object's plaintext."""
 
     name: str
     of: type[Any]
@@ -38,7 +40,7 @@ class FileKind(NamedTuple):
 
 
 def file_kinds(vault: Vault) -> Mapping[str, FileKind]:
-    """By their sections in the compose file."""
+    """Return the kinds, keyed by compose file section."""
     return {
         "secrets": FileKind(
             "secret",
@@ -57,7 +59,7 @@ def file_kinds(vault: Vault) -> Mapping[str, FileKind]:
 def plan_secret_or_config(
     view: View, kind: FileKind, stack: str, key: str, request: dict[str, Any], data: bytes, id: str
 ) -> ObjectPlan:
-    """`request` is that of POST /secrets/create or /configs/create. Raises InvalidArgument."""
+    """Plan one secret or config. `request` is the body of POST /secrets/create or /configs/create. Raises InvalidArgument."""
     spec = replace(parse_object(request, kind.spec), data=data)
     kind.check(spec)
     check_stack_prefix(view, kind.of, spec.name)
@@ -83,6 +85,6 @@ def plan_secret_or_config(
 
 
 def mark_superseded(file: Any) -> Any:
-    """It leaves its name to a new one, and goes when nothing needs it any more."""
+    """Rename an object to free its name for a replacement, and mark it for deletion when unused."""
     room = _MAX_NAME_LENGTH - len(file.id) - 1
     return replace(file, spec=replace(file.spec, name=f"{file.spec.name[:room]}.{file.id}"), pending_delete=True)

@@ -1,4 +1,4 @@
-"""Whether the new tasks of a planned deploy find nodes, as the nodes are now: by the scheduler's own rules."""
+"""Predicts whether the new tasks of a deploy can be scheduled on the current nodes, using the scheduler's own rules."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from manager.store.base import Delete, View
 
 
 def annotate_capacity(view: View, deploy: PlannedDeploy) -> Plan:
-    """The plan, with what stands in the way of services that get new tasks. Global services take what nodes there are."""
+    """Return the plan with a scheduling error on each service whose new tasks do not fit. Global services are not checked."""
     planned = OverlayView(view)
     for change in deploy.changes:
         object = change.object
@@ -56,7 +56,7 @@ def _changed_service(view: View, step: PlanStep) -> Service | None:
 def _simulate_placement(
     view: View, service: Service, loads: list[NodeLoad], ready: list[NodeLoad], restarted: bool
 ) -> str:
-    """Why a new task finds no node, "" where all do. Those that find one count for the services after this one."""
+    """Simulate placing the service's new tasks, and return why one does not fit, or "". Placed tasks count against later services."""
     spec = service.spec.task_template
     tasks = _new_tasks(view, service, restarted)
     first = next(tasks, None)
@@ -84,7 +84,7 @@ def _claim_generic_resources(load: NodeLoad, service: Service) -> tuple[GenericR
 def _new_tasks(view: View, service: Service, restarted: bool) -> Iterator[Task]:
     there = sum(map(should_run, view.find(Task, "service", service.id)))
     count = desired_replicas(service.spec.mode) or 0
-    if restarted and there:  # start-first: the new ones come beside the old ones, some at a time
+    if restarted and there:  # start-first: new tasks run next to old ones, one batch at a time
         count = min(count, _update_config(service).parallelism or count)
     else:
         count -= there

@@ -1,4 +1,4 @@
-"""Stacks that follow a git repository: how that begins, what each commit changes, and how it ends."""
+"""Store changes for GitOps sync: enable it for a stack, deploy a commit, and disable it."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _INVALID_BRANCH_CHARS = frozenset(" ~^:?*[\\")
 
 
 def validate_gitops_settings(wanted: GitOpsSource) -> GitOpsSource:
-    """Raises InvalidArgument."""
+    """Validate and normalize GitOps settings. Raises InvalidArgument."""
     if not wanted.branch.isprintable() or _INVALID_BRANCH_CHARS & {*wanted.branch}:
         raise InvalidArgument(f"invalid branch {wanted.branch!r}: give the name of a branch, as main")
     if not wanted.path.strip("/") or "\0" in wanted.path:
@@ -35,7 +35,7 @@ def validate_gitops_settings(wanted: GitOpsSource) -> GitOpsSource:
 def enable_sync(
     view: View, name: str, wanted: GitOpsSource, vault: Vault, given: str = "", ids: Callable[[], str] = object_id
 ) -> list[Change]:
-    """The stack begins anew with what the repository says. `given`: accounts for its images. Raises Conflict, NotFound."""
+    """Enable GitOps sync and reset its state. `given` holds registry credentials for the images. Raises Conflict, NotFound."""
     if wanted.secret:
         repository_secret(view, wanted)
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
@@ -44,7 +44,7 @@ def enable_sync(
 
 
 def disable_sync(view: View, name: str) -> list[Change]:
-    """Raises NotFound."""
+    """Disable GitOps sync, and delete the stack record if it has no revisions. Raises NotFound."""
     stack = find_stack(view, name)
     if stack is None or stack.follow is None:
         raise NotFound(f"stack {name} follows no repository", ("stack", name))
@@ -53,7 +53,7 @@ def disable_sync(view: View, name: str) -> list[Change]:
 
 
 def repository_secret(view: View, wanted: GitOpsSource) -> Secret:
-    """Raises NotFound."""
+    """Return the secret used to access the repository. Raises NotFound."""
     found = next(iter(view.find(Secret, "name", wanted.secret.lower())), None)
     if found is None:
         raise NotFound(f"secret {wanted.secret} is not there: create it by `shoal secret create {wanted.secret} FILE`")
@@ -61,7 +61,7 @@ def repository_secret(view: View, wanted: GitOpsSource) -> Secret:
 
 
 def stack_if_unchanged(view: View, asked: Stack) -> Stack | None:
-    """The stack as it is now, if nobody changed what it follows, or deployed a commit, since the repository was asked."""
+    """Return the current stack, or None if it was deleted or its GitOps settings or commit changed since `asked` was read."""
     stack = view.get(Stack, asked.id)
     same = stack is not None and (stack.follow, stack.commit) == (asked.follow, asked.commit)
     return stack if same else None
@@ -70,7 +70,7 @@ def stack_if_unchanged(view: View, asked: Stack) -> Stack | None:
 def deploy_commit(
     view: View, asked: Stack, found: FetchProjectResponse, prepared: PreparedDeployment, vault: Vault
 ) -> list[Change]:
-    """One transaction with the commit's name in it, so that no other manager deploys it again. Raises Refused."""
+    """Return the changes that deploy a commit and record its hash, so that no other manager redeploys it. Raises DeployRejected."""
     stack = stack_if_unchanged(view, asked)
     if stack is None:
         return []

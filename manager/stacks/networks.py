@@ -1,4 +1,4 @@
-"""A network of a stack. One that is there stays: its tasks could not reach those of another."""
+"""Plans a stack's networks. An existing network is never replaced, because its tasks could not reach those on the new one."""
 
 from __future__ import annotations
 
@@ -20,8 +20,10 @@ from manager.validation.network import check_network
 
 
 def plan_network(view: View, key: str, request: dict[str, Any], id: str, keep: bool) -> ObjectPlan:
-    """`request` is that of POST /networks/create, `id` a new network's. Raises Fault, for other settings unless the network is to `keep`
-    its own, and what check_network raises."""
+    """Plan one network. `request` is the body of POST /networks/create, and `id` is used if the network is new.
+
+    Raises Fault if the network exists with different settings and `keep` is false, and any error from `check_network`.
+    """
     spec = replace(parse_object(request, NetworkSpec), scope="swarm")
     step = PlanStep(kind="network", name=spec.name, key=f"networks.{key}", action="keep")
     check_stack_prefix(view, Network, spec.name)
@@ -49,7 +51,7 @@ def plan_network(view: View, key: str, request: dict[str, Any], id: str, keep: b
 
 
 def _comparable_settings(spec: NetworkSpec) -> NetworkSpec:
-    """What a compose file can say of a network, without its labels."""
+    """Return the settings that a compose file can specify, excluding labels."""
     options = {name: value for name, value in spec.options.items() if name != VNI_OPTION}
     ipam = spec.ipam if spec.ipam and spec.ipam.config else None
     return NetworkSpec(

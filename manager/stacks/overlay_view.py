@@ -1,4 +1,4 @@
-"""A view of the state as it will be, for checking each part of a transaction against the parts before it."""
+"""A view that includes uncommitted changes, for validating each part of a transaction against the earlier parts."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from manager.store.tables import Table
 
 
 class OverlayView:
-    """A View over another one, with the objects that were put or deleted since."""
+    """A View that layers uncommitted puts and deletes over another view."""
 
     def __init__(self, view: View) -> None:
         self._base = view

@@ -1,4 +1,4 @@
-"""One object's part in a deploy: what is said of it, and the changes that it needs."""
+"""Pairs one object's plan step with the store changes that implement it."""
 
 from __future__ import annotations
 

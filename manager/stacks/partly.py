@@ -1,4 +1,4 @@
-"""A deploy of some services of a stack, with the networks, secrets and configs that they use. All else stays as it is."""
+"""Deploys selected services of a stack with the networks, secrets and configs that they use, leaving the rest unchanged."""
 
 from __future__ import annotations
 
@@ -16,12 +16,15 @@ from manager.stacks.revisions import deployment_from_revision, find_stack
 from manager.state.vault import Vault
 from manager.store.base import View
 
-_RESOURCE_SECTIONS = ("networks", "volumes", "secrets", "configs")  # sections of what services name
+_RESOURCE_SECTIONS = ("networks", "volumes", "secrets", "configs")  # project sections that services reference
 
 
 def select_services(view: View, prepared: PreparedDeployment) -> PreparedDeployment:
-    """What is to be deployed: all of the project where all its services are named. Raises InvalidArgument for one that it has not, and
-    Conflict where nobody knows what else is in the stack."""
+    """Restrict `prepared` to the selected services and the resources that they use.
+
+    Raises InvalidArgument for an unknown service, and Conflict if the stack exists but has no revision that records its other
+    services.
+    """
     name, wanted, found, specs, *_ = prepared
     if missing := [key for key in wanted.only if key not in wanted.project["services"]]:
         raise InvalidArgument(f"the project has no service {missing[0]}")
@@ -48,7 +51,7 @@ def select_services(view: View, prepared: PreparedDeployment) -> PreparedDeploym
 
 
 def keep_inactive_services(view: View, prepared: PreparedDeployment) -> PreparedDeployment:
-    """With the services that run and that the files still have, though no profile wants them now."""
+    """Protect existing services from removal if they are still in the compose files but not in an active profile."""
     names = StackContext(prepared.name, {})
     inactive = {names.scoped_name(key) for key in prepared.deployment.inactive}
     there = {service.spec.name for service in view.find(Service, "stack", prepared.name)}
@@ -56,7 +59,7 @@ def keep_inactive_services(view: View, prepared: PreparedDeployment) -> Prepared
 
 
 def merge_with_current_revision(view: View, stack: Stack, part: Deployment, vault: Vault) -> Deployment:
-    """The stack's next revision: the part, and what is left of the present one."""
+    """Merge a partial deployment with the rest of the current revision, to form the next revision."""
     before, names = (
         deployment_from_revision(stack, stack.current_revision, vault, part.by),
         StackContext(stack.spec.name, {}),
@@ -86,12 +89,12 @@ def _select_keys(given: Mapping[str, Any], names: Collection[str]) -> dict[str, 
 
 
 def _content_keys(project: Mapping[str, Mapping[str, Any]]) -> set[str]:
-    """The places of what its secrets and configs hold."""
+    """Return the content keys of the project's secrets and configs, such as "secrets.NAME"."""
     return {f"{section}.{key}" for section in ("secrets", "configs") for key in project[section]}
 
 
 def _referenced_names(services: Iterable[dict[str, Any]], section: str) -> set[str]:
-    """What the services name in a section of the project."""
+    """Return the names that the services reference in a section of the project."""
     found = set()
     for service in services:
         default = ("default",) if section == "networks" and not local_network_mode(service) else ()

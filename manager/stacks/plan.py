@@ -1,4 +1,4 @@
-"""What a deploy of a stack changes, as data: for those who ask before, and for those who are told after."""
+"""Describes what a stack deploy changes. A plan serves both as the dry-run preview and as the result of a deploy."""
 
 from __future__ import annotations
 
@@ -11,10 +11,11 @@ from manager.stacks.fields import FieldChange
 
 
 class PlanStep(Spec, frozen=True, kw_only=True):
-    """What becomes of one object. `key`: where the compose file has it, "services.web"; `action`: create, update, remove or keep.
+    """The planned action for one object: create, update, remove or keep.
 
-    `restarts`: how many running tasks are replaced, because of the fields in `why`; of a service that is kept, how many run again that had
-    ended. `first`: so many of them are replaced before the others wait. `trouble`: why there is no node for some of the new tasks now.
+    `key` is its location in the compose file, such as "services.web". `restarts` is the number of running tasks replaced because
+    of the fields in `why`; for a kept service, it is the number of finished tasks that run again. `first` is the number of canary
+    tasks. `trouble` explains why some new tasks cannot currently be scheduled.
     """
 
     kind: str
@@ -30,7 +31,7 @@ class PlanStep(Spec, frozen=True, kw_only=True):
 
 
 class Plan(Spec, frozen=True, kw_only=True, omit_defaults=False):
-    """`revision`: the stack's after the deploy, which is the present one where nothing changes."""
+    """The steps of a deploy. `revision` is the stack's revision afterward, which is the current one if nothing changes."""
 
     name: str
     revision: int
@@ -40,7 +41,7 @@ class Plan(Spec, frozen=True, kw_only=True, omit_defaults=False):
 
 
 class DeployRejected(InvalidArgument):
-    """Everything that is wrong with a project."""
+    """Reports all errors found in a project."""
 
     def __init__(self, faults: Sequence[ComposeError]) -> None:
         super().__init__("\n".join(fault.message for fault in faults))

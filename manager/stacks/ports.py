@@ -1,4 +1,4 @@
-"""Whether the ports that a deploy publishes are free on this node's machine."""
+"""Checks that the ports published by a deploy are free on the local host."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from manager.store.base import Put, View
 
 
 def check_port_conflicts(view: View, deploy: PlannedDeploy, node_id: str, held: Mapping[str, str]) -> PlannedDeploy:
-    """With a note for each that is not. Raises Refused where there is no other node that would lead to the service."""
+    """Add a note to the plan for each port conflict. Raises DeployRejected if no other node could route to the service."""
     faults = [*_port_conflicts(view, deploy, node_id, held)]
     if faults and has_single_live_node(view):
         raise DeployRejected(faults)

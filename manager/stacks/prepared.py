@@ -1,4 +1,4 @@
-"""A deployment with what its project translates to."""
+"""Translates a deployment's compose project to service specs."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from common.parse import parse_object
 
 
 class PreparedDeployment(NamedTuple):
-    """A deployment with what its project translates to. That is most of the work, and needs no view: it can be done in a thread.
+    """A deployment and its translated project. Translation is most of the work and needs no view, so it can run in a thread.
 
-    `spared`: services of the stack that stay, though the project does not name them.
+    `spared` lists services of the stack that are retained although the project does not include them.
     """
 
     name: str
@@ -24,7 +24,7 @@ class PreparedDeployment(NamedTuple):
 
 
 def prepare_deployment(name: str, deployment: Deployment) -> PreparedDeployment:
-    """Raises InvalidArgument for what cannot be kept."""
+    """Translate a deployment. Raises InvalidArgument if a service spec cannot be parsed."""
     found = translate_project(name, deployment.project)
     return PreparedDeployment(
         name, deployment, found, {key: parse_object(s, ServiceSpec) for key, s in found.services.items()}

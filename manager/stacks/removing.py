@@ -1,4 +1,4 @@
-"""Taking a stack down: its services end now, and what they used as soon as nothing uses it any more."""
+"""Removes a stack. Its services stop immediately, and its other objects are deleted when they are no longer in use."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from manager.store.base import Change, Delete, Put, View
 def plan_stack_removal(
     view: View, name: str, *, volumes: bool = False, ids: Callable[[], str] = object_id
 ) -> tuple[list[Change], list[PlanStep]]:
-    """`volumes`: those that the stack's current file declares, too, on all nodes. Raises NotFound."""
+    """Return the changes and plan steps that remove a stack. `volumes` also removes its volumes from all nodes. Raises NotFound."""
     services = [service for service in view.find(Service, "stack", name) if not service.pending_delete]
     changes = [change for service in services for change in service_removal_changes(view, service)]
     gone = [PlanStep(kind="service", name=service.spec.name, action="remove") for service in services]
@@ -43,7 +43,7 @@ def plan_stack_removal(
 
 
 def _request_volume_removal(view: View, volume: str, stack: str, ids: Callable[[], str]) -> list[Change]:
-    """That it goes from all nodes."""
+    """Return the change that requests a volume's removal from all nodes."""
     known = view.find(Volume, "name", volume.lower())
     return [] if known else [Put(Volume(id=ids(), spec=VolumeSpec(name=volume, labels={STACK_LABEL: stack})))]
 

@@ -1,4 +1,4 @@
-"""The revisions of a stack: what was deployed, with what its secrets and configs held, so that it can be had again."""
+"""Maintains a stack's revision history, including the contents of secrets and configs, for rollbacks."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from manager.store.base import View
 
 
 def find_stack(view: View, name: str) -> Stack | None:
-    """Raises Conflict where one is there whose name differs in nothing but case."""
+    """Return the stack named `name`, if any. Raises Conflict if an existing name differs from it only in case."""
     found = next(iter(view.find(Stack, "name", name.lower())), None)
     if found is not None and found.spec.name != name:
         raise Conflict(f"stack {found.spec.name} is there: choose a name that differs in more than case from it")
@@ -24,7 +24,7 @@ def find_stack(view: View, name: str) -> Stack | None:
 
 
 def append_revision(view: View, stack: Stack, wanted: Deployment, vault: Vault, note: str) -> Stack:
-    """`stack` with what is deployed now as its last revision; the same one where that is in it already."""
+    """Return `stack` with the deployment appended as a new revision, or `stack` itself if the current revision is identical."""
     present = stack.current_revision
     keys = {place: content_hmac(vault.key, stack, data) for place, data in wanted.contents.items()}
     images = {name: _pinned_image(present, wanted, name) for name in wanted.project.get("services", {})}
@@ -45,7 +45,7 @@ def append_revision(view: View, stack: Stack, wanted: Deployment, vault: Vault, 
 
 
 def _trim_history(stack: Stack) -> Stack:
-    """Without contents that no revision names, and without the oldest revisions where all together are too large."""
+    """Drop unreferenced contents, and drop the oldest revisions until the stack record fits its size limit."""
     while True:
         used = {key for revision in stack.revisions for key in revision.contents.values()}
         stack = replace(stack, contents={key: data for key, data in stack.contents.items() if key in used})
@@ -55,7 +55,7 @@ def _trim_history(stack: Stack) -> Stack:
 
 
 def get_revision(stack: Stack, number: int) -> Revision:
-    """Raises NotFound."""
+    """Return a retained revision by number. Raises NotFound."""
     found = next((revision for revision in stack.revisions if revision.number == number), None)
     if found is None:
         kept = ", ".join(str(revision.number) for revision in stack.revisions)
@@ -65,7 +65,7 @@ def get_revision(stack: Stack, number: int) -> Revision:
 
 
 def deployment_from_revision(stack: Stack, revision: Revision, vault: Vault, by: str) -> Deployment:
-    """What makes the revision again."""
+    """Return the deployment that recreates a revision."""
     contents: Mapping[str, bytes] = {
         place: vault.unseal(content_seal_id(stack, key), stack.contents[key])
         for place, key in revision.contents.items()
@@ -76,7 +76,7 @@ def deployment_from_revision(stack: Stack, revision: Revision, vault: Vault, by:
 
 
 def untracked_services(view: View, stack: Stack) -> set[str]:
-    """Services that are in the stack, but not in its present revision: another client made them."""
+    """Return the names of the stack's services that are not in its current revision, because another client created them."""
     known = {f"{stack.spec.name}_{key}" for key in stack.current_revision.project.get("services", {})}
     return {service.spec.name for service in view.find(Service, "stack", stack.spec.name)} - known
 
@@ -86,7 +86,7 @@ def _without_metadata(revision: Revision) -> Revision:
 
 
 def _pinned_image(present: Revision, wanted: Deployment, service: str) -> PinnedImage:
-    """What could not be asked for now is what it was."""
+    """Return the service's pinned image. If no digest could be resolved and the image name is unchanged, reuse the previous pin."""
     given = wanted.images.get(service, PinnedImage())
     before, after = (
         project.get("services", {}).get(service, {}).get("image") for project in (present.project, wanted.project)

@@ -1,4 +1,4 @@
-"""A service of a stack. Where nothing of it changes it is left alone, and so are its tasks."""
+"""Plans a stack's services. An unchanged service and its running tasks are left untouched."""
 
 from __future__ import annotations
 
@@ -47,15 +47,19 @@ from manager.validation.references import referenced_ids
 
 
 class MissingReference(ComposeError):
-    """Something that the service names is not there."""
+    """The service references an object that does not exist."""
 
 
 class VolumeMismatch(ComposeError):
-    """It is not as the service needs it, by what nodes told. They may not have told of a change yet."""
+    """A volume, as last reported by the nodes, does not match what the service needs. The reports may be stale."""
 
 
 class DesiredService(NamedTuple):
-    """A service as the file has it. `spec` has names for ids; `account` is a header, or "". `renews`: see Deployment.renew_volumes."""
+    """A service as the compose file defines it.
+
+    `spec` references objects by name instead of ID. `account` is an X-Registry-Auth header, or "". `renews` is
+    Deployment.renew_volumes.
+    """
 
     key: str
     spec: ServiceSpec
@@ -67,7 +71,7 @@ class DesiredService(NamedTuple):
 def plan_service(
     view: View, wish: DesiredService, stack: str, known: Service | None, vault: Vault, ids: IdGenerator
 ) -> ObjectPlan:
-    """`known`: the service of that name as it is now. Raises InvalidArgument, NotFound, Conflict."""
+    """Plan one service. `known` is the existing service with that name, if any. Raises InvalidArgument, NotFound, Conflict."""
     given = referenced_ids(known.spec) if known else ()
     spec = _resolve_file_references(view_for_caller(view, caller.current(), given), wish, wish.spec)
     _check_external_volumes(view, wish)
@@ -126,12 +130,12 @@ def plan_service(
         labels = {**changed.spec.labels, VOLUMES_RENEWED_LABEL: str(changed.spec_version.index)}
         changed = replace(changed, spec=replace(changed.spec, labels=labels))
     runs_again = COMPOSE_MODE_LABEL in known.spec.labels.keys() & spec.labels.keys() and not (stuck or stopped)
-    tasks = finished_tasks(view, changed) if runs_again else []  # none of an earlier version
+    tasks = finished_tasks(view, changed) if runs_again else []  # excludes tasks of earlier versions
     return ObjectPlan(step, rerun_tasks(view, changed, tasks, ids) if tasks else (Put(changed),))
 
 
 def plan_service_update(view: View, old: Service, new: Service) -> PlanStep:
-    """What it changes that the service becomes `new`, where no file is deployed."""
+    """Return the plan step for a direct service update, outside a stack deploy."""
     fields = diff_service_specs(view, normalize_service_spec(old.spec), normalize_service_spec(new.spec))
     return _with_restarts(view, PlanStep(kind="service", name=new.spec.name, action="update", fields=fields), old, new)
 
@@ -142,7 +146,7 @@ def _without_markers(spec: ServiceSpec) -> ServiceSpec:
 
 
 def _resolve_file_references(view: View, wish: DesiredService, spec: ServiceSpec) -> ServiceSpec:
-    """`spec` with the ids of its secrets and configs."""
+    """Return `spec` with the IDs of its secrets and configs filled in."""
     container = spec.task_template.container_spec or ContainerSpec()
     secrets = [replace(r, secret_id=_resolve_id(view, Secret, r.secret_name, wish.key)) for r in container.secrets]
     configs = [replace(r, config_id=_resolve_id(view, Config, r.config_name, wish.key)) for r in container.configs]
@@ -161,8 +165,10 @@ def _resolve_id(view: View, kind: type[Any], name: str, service: str) -> str:
 
 
 def _check_external_volumes(view: View, wish: DesiredService) -> None:
-    """Each external volume has to be on a node where the service may run; those of others are refused, wherever they are. Raises
-    WrongVolume."""
+    """Raise VolumeMismatch unless each external volume exists on a node where the service can run.
+
+    Volumes of other users are skipped, because they are rejected later regardless of their location.
+    """
     template, asker = wish.spec.task_template, caller.current()
     for name in (name for name in external_volumes(template) if caller_owns_name(view, asker, name)):
         there = [node for node in view.all(Node) if ExternalVolumeFilter([name]).check(NodeLoad(node))]
@@ -173,8 +179,10 @@ def _check_external_volumes(view: View, wish: DesiredService) -> None:
 
 
 def _check_driver_options(view: View, wish: DesiredService, known: Service | None) -> None:
-    """A volume keeps the driver options that it was made with: nodes would refuse the new tasks, once the old ones have stopped. Raises
-    WrongVolume."""
+    """Raise VolumeMismatch if a volume exists with different driver options.
+
+    The options cannot change, so nodes would reject the new tasks after the old ones have already stopped.
+    """
     template = wish.spec.task_template
     before = volume_driver_options(known.spec.task_template) if known else {}
     for name, options in volume_driver_options(template).items():
@@ -190,13 +198,13 @@ def _check_driver_options(view: View, wish: DesiredService, known: Service | Non
 
 
 def _has_different_options(node: Node, volume: str, wanted: str) -> bool:
-    """Whether the node has the volume with other options than those of this mark."""
+    """Return whether the node has the volume with driver options whose fingerprint differs from `wanted`."""
     marks, there = node.description.volume_marks, node.description.volumes
     return marks is not None and volume in (there or ()) and marks.get(volume, "") != wanted
 
 
 def _pin_image(spec: ServiceSpec, image: PinnedImage, known: Service | None) -> ServiceSpec:
-    """`spec` with its image's digest. Where nobody could tell that, an image that the file named before stays what it was."""
+    """Return `spec` with its image pinned to a digest. If none was resolved and the image name is unchanged, keep the previous pin."""
     template = spec.task_template
     container, placement = template.container_spec or ContainerSpec(), template.placement
     name = parse_reference(container.image).with_default_tag().familiar
@@ -215,13 +223,13 @@ def _pin_image(spec: ServiceSpec, image: PinnedImage, known: Service | None) -> 
 
 
 def _image_name(service: Service) -> str:
-    """What its image is called, whatever digest that had."""
+    """Return the service's image name without its digest."""
     container = service.spec.task_template.container_spec or ContainerSpec()
     return parse_reference(container.image)._replace(digest="").with_default_tag().familiar
 
 
 def _with_restarts(view: View, step: PlanStep, old: Service, new: Service) -> PlanStep:
-    """How many tasks are replaced, and for what."""
+    """Add the number of tasks that the update replaces, and the fields that cause it, to `step`."""
     tasks = sum(map(should_run, view.find(Task, "service", old.id)))
     if is_job(new):
         return step if new.spec.schedule else replace(step, restarts=tasks, why=["a changed job runs again"])

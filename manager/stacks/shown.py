@@ -1,5 +1,4 @@
-"""What people read of a service in a plan: ports, volumes and variables in one piece each, as compose files write them, and where it
-is to be reached."""
+"""Formats service changes for a plan: URLs, ports, volumes and environment variables appear in compose notation."""
 
 from __future__ import annotations
 
@@ -14,12 +13,12 @@ from manager.state import logins
 from manager.store.base import View
 
 _WEB_FIELD = "x-shoal.web"
-# Of the plain fields: the file says the rest.
+# The scalar fields shown for a new service. The rest can be read in the compose file.
 _NEW_SERVICE_FIELDS = ("image", "deploy.replicas", "deploy.update_config.canary", "deploy.update_config.then")
 
 
 def describe_new_service(spec: ServiceSpec, fields: Iterable[FieldChange]) -> list[FieldChange]:
-    """The most important of it. Variables by their names: what they hold may be secret."""
+    """Summarize a new service. Environment variables are listed by name only, because their values may be secret."""
     container = spec.task_template.container_spec or ContainerSpec()
     pieces = {
         _WEB_FIELD: _route_urls(spec),
@@ -48,14 +47,14 @@ def describe_changed_service(old: ServiceSpec, new: ServiceSpec, fields: Iterabl
 
 
 def describe_registry_credentials(view: View, old: Service | None, new: Service) -> list[FieldChange]:
-    """The cluster's accounts that the service comes to use, and those of its that fail."""
+    """List the cluster registry credentials that the service starts to use, and any failing ones that it uses."""
     had = logins.credentials_for_service(view, old) if old else []
     news = [one for one in logins.credentials_for_service(view, new) if one.trouble or one not in had]
     return [FieldChange(name="registry account", new=", ".join(map(logins.describe_credentials, news)))] if news else []
 
 
 def collapse_volume_fields(names: Iterable[str]) -> list[str]:
-    """Names of fields, but volumes as a whole."""
+    """Return the field names with all volume fields collapsed into "volumes"."""
     short = ("volumes" if name.startswith("volumes.") else name for name in names)
     return [*dict.fromkeys(short)]
 

@@ -1,4 +1,4 @@
-"""What is said at a deploy of data that cannot follow its service."""
+"""Warns at deploy time about data that cannot move to another node with its service."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from manager.store.base import View
 
 
 def placement_warnings(view: View, services: Mapping[str, ServiceSpec]) -> Iterator[str]:
-    """A line for all services that cannot leave their node, and one for those with anonymous volumes that may. One node needs neither."""
+    """Yield one warning for pinned services and one for movable services with anonymous volumes. Single-node clusters get neither."""
     nodes = [*view.all(Node)]
     if len(nodes) < 2:
         return
@@ -28,7 +28,7 @@ def _format_service_names(services: Collection[str]) -> str:
 
 
 def _pin_reason(spec: ServiceSpec) -> str:
-    """Why only one node will do."""
+    """Return why the service is pinned to one node, or ""."""
     placement = spec.task_template.placement
     return placement.pinned.reason if placement and placement.pinned else ""
 

@@ -1,4 +1,4 @@
-"""Volumes of a stack. Nodes make them with the first container that mounts them, so managers know them by what mounts them alone."""
+"""Derives a stack's volumes from its services' mounts. Nodes create a volume when the first container mounts it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from manager.store.base import View
 
 
 def stack_volume_names(specs: Iterable[ServiceSpec], stack: str) -> set[str]:
-    """Names of those that the services mount and that are the stack's own, by their label."""
+    """Return the names of the mounted volumes that are labeled as belonging to the stack."""
     containers = (spec.task_template.container_spec for spec in specs)
     mounts = [mount for container in containers if container for mount in container.mounts if mount.type == "volume"]
     found = {m.source for m in mounts if m.volume_options and m.volume_options.labels.get(STACK_LABEL) == stack}
@@ -21,7 +21,7 @@ def stack_volume_names(specs: Iterable[ServiceSpec], stack: str) -> set[str]:
 
 
 def volume_driver_options(template: TaskSpec) -> dict[str, dict[str, str]]:
-    """Name → options with which a node makes the volume, where they do not follow from the task."""
+    """Map each volume name to its driver options, skipping volumes whose name or options use per-task templates."""
     mounts = template.container_spec.mounts if template.container_spec else ()
     drivers = {m.source: m.volume_options and m.volume_options.driver_config for m in mounts if m.type == "volume"}
     found = {name: driver.options if driver else {} for name, driver in drivers.items()}
@@ -29,7 +29,7 @@ def volume_driver_options(template: TaskSpec) -> dict[str, dict[str, str]]:
 
 
 def plan_new_volumes(view: View, prepared: PreparedDeployment) -> list[PlanStep]:
-    """Those that no service of the stack has mounted yet, and that the asked node does not have."""
+    """Return a create step for each volume that the stack does not mount yet and that the requesting node does not have."""
     present = stack_volume_names(
         (service.spec for service in view.find(Service, "stack", prepared.name)), prepared.name
     )

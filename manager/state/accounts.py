@@ -1,6 +1,9 @@
-"""Accounts for the registries of services' images: kept sealed with the service, opened only for the nodes that run its tasks.
+"""Stores the registry credentials of services and stacks.
 
-Each names its registry (`serveraddress`). A later image of another registry, which somebody with fewer rights may choose, does not get it.
+They are encrypted, and a service's are sent only to nodes that run its tasks.
+
+Credentials name their registry in `serveraddress`. If a less privileged user later changes the image to one from another
+registry, that registry does not receive them.
 """
 
 from __future__ import annotations
@@ -13,13 +16,15 @@ from common.parse import encode_header, parse_header
 from common.reference import parse_reference
 from manager.state.vault import Vault
 
-MAX_AUTH_HEADER_BYTES = 1 << 16  # bytes
+MAX_AUTH_HEADER_BYTES = 1 << 16
 _SECRET_FIELDS = ("password", "auth", "identitytoken", "registrytoken")
 
 
 def normalize_auth_header(header: str, spec: ServiceSpec) -> str:
-    """The header where it has something secret in it, with the registry's name; clients that have no account send an empty one.
-    Raises InvalidArgument."""
+    """Return an X-Registry-Auth header with its registry filled in, or "" if it contains no secret. Raises InvalidArgument.
+
+    Clients without credentials send a header with empty fields.
+    """
     if len(header) > MAX_AUTH_HEADER_BYTES:
         raise InvalidArgument(f"an account for a registry is longer than {MAX_AUTH_HEADER_BYTES} bytes")
     account = parse_header(header, dict[str, Any]) if header else {}
@@ -27,7 +32,7 @@ def normalize_auth_header(header: str, spec: ServiceSpec) -> str:
 
 
 def _with_server_address(header: str, account: dict[str, Any], spec: ServiceSpec) -> str:
-    """With the registry of the service's image where the client left it out."""
+    """Add the registry of the service's image if the client omitted `serveraddress`."""
     if any(value for name, value in account.items() if name.lower() == "serveraddress"):
         return header
     image = (spec.task_template.container_spec or ContainerSpec()).image
@@ -36,25 +41,27 @@ def _with_server_address(header: str, account: dict[str, Any], spec: ServiceSpec
 
 
 def seal_service_credentials(vault: Vault, service_id: str, header: str) -> bytes:
-    """What is kept of a header as clients send it; nothing of an empty one."""
+    """Encrypt a client's X-Registry-Auth header for storage. An empty header yields b""."""
     return vault.seal(credentials_seal_id(service_id), header.encode()) if header else b""
 
 
 def credentials_after_update(
     vault: Vault, service: Service, header: str = "", *, back: bool = False
 ) -> tuple[bytes, bytes]:
-    """For a service whose image may change: the account from now on, and that of the spec to return to. The first is `header`'s where
-    there is one, that of the previous spec for who goes `back`, else it stays. Raises Unavailable."""
+    """Return the encrypted credentials for the new spec and for the rollback spec of an updated service. Raises Unavailable.
+
+    The new spec uses `header` if given, the previous credentials on a rollback (`back`), and the current ones otherwise.
+    """
     now, known = _load_credentials(vault, service.id, service.account, service.spec)
     previous, _ = _load_credentials(vault, service.id, service.previous_account, service.previous_spec)
-    before = previous if service.trial and not back else now  # while it is tried, nobody returns to the present one
+    before = previous if service.trial and not back else now  # a canary spec is never a rollback target
     if header:
         return now if header == known else seal_service_credentials(vault, service.id, header), before
     return previous if back else now, before
 
 
 def _load_credentials(vault: Vault, id: str, account: bytes, spec: ServiceSpec | None) -> tuple[bytes, str]:
-    """An account and its header. Earlier releases did not add the registry's name."""
+    """Return stored credentials in encrypted and plaintext form, adding the registry name that older releases omitted."""
     if not account or spec is None:
         return account, ""
     header = vault.unseal(credentials_seal_id(id), account).decode()
@@ -63,17 +70,17 @@ def _load_credentials(vault: Vault, id: str, account: bytes, spec: ServiceSpec |
 
 
 def seal_stack_credentials(vault: Vault, stack_id: str, header: str) -> bytes:
-    """What a stack that follows a repository keeps of a header with accounts for several registries (X-Registry-Config)."""
+    """Encrypt the X-Registry-Config header, which covers several registries, for a GitOps stack."""
     if len(header) > MAX_AUTH_HEADER_BYTES:
         raise InvalidArgument(f"the accounts for registries are longer than {MAX_AUTH_HEADER_BYTES} bytes")
     return vault.seal(credentials_seal_id(stack_id), header.encode()) if parse_header(header, dict[str, Any]) else b""
 
 
 def unseal_stack_credentials(vault: Vault, stack: Stack) -> str:
-    """Raises Unavailable."""
+    """Decrypt the stack's X-Registry-Config header. Raises Unavailable."""
     return vault.unseal(credentials_seal_id(stack.id), stack.accounts).decode() if stack.accounts else ""
 
 
 def credentials_seal_id(id: str) -> str:
-    """What the account that is kept with a service, or those of a stack, are bound to."""
+    """Return the associated data that binds encrypted credentials to a service or stack."""
     return f"{id}/account"

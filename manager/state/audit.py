@@ -1,4 +1,4 @@
-"""What the audit trail says of a change: who asked for it, and what it did to which objects. Names of fields, never what they hold."""
+"""Builds audit records, which list the caller and the objects that a request changed. They contain field names, but never values."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ from manager.store.base import Change, Delete, StoredObject, View
 from manager.store.indices import object_name, referenced_secret_ids
 from manager.store.trail import AuditEntry
 
-MAX_OBJECTS = 50  # that one record names
-MAX_FIELDS = 20  # of each
-MAX_TEXT_LENGTH = 200  # characters of a name or an action
-_AUDITED_FIELDS: dict[type, tuple[str, ...]] = {  # what people change; the rest is the cluster's own record
+MAX_OBJECTS = 50  # per record
+MAX_FIELDS = 20  # per object
+MAX_TEXT_LENGTH = 200  # characters in a name or an action
+_AUDITED_FIELDS: dict[type, tuple[str, ...]] = {  # user-controlled fields; the cluster maintains the rest
     Service: ("spec",),
     Node: ("spec",),
     Secret: ("spec",),
@@ -64,7 +64,10 @@ _action: ContextVar[str] = ContextVar("action", default="")
 
 
 class AuditedObject(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`action`: create, update, remove, or use of a secret that was there; `fields` of an update, as the API spells them."""
+    """Describes one affected object. `action` is create, update, remove, or use (of an existing secret).
+
+    `fields` lists the updated fields by their API names.
+    """
 
     kind: str
     id: str
@@ -74,8 +77,11 @@ class AuditedObject(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class AuditRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`user` and `address` as common.caller has them, `node` the manager's that was asked, and `host` its name: it may be removed later.
-    `more`: objects that are not named. An earlier release passes over what follows."""
+    """Describes one request. `user` and `address` come from common/caller.py, and `more` counts the objects that were omitted.
+
+    `node` is the ID of the manager that served the request. `host` is its name, in case the node is removed later. Older releases
+    ignore trailing fields.
+    """
 
     user: str
     role: str
@@ -91,12 +97,12 @@ _decode = msgspec.msgpack.Decoder(AuditRecord).decode
 
 
 def set_audit_action(action: str) -> None:
-    """What the request that is served from now on asks for."""
+    """Set the action to record for the current request."""
     _action.set(action)
 
 
 def encode_audit_record(view: View, changes: Iterable[Change], node_id: str) -> bytes:
-    """What is kept of the changes that a request makes; b"" of those that daemons make by themselves, and where nothing changes."""
+    """Encode the audit record for `changes`. Return b"" if a daemon made them or no audited field changed."""
     asker = caller.current()
     if asker == caller.DAEMON:
         return b""
@@ -115,7 +121,7 @@ def encode_audit_record(view: View, changes: Iterable[Change], node_id: str) -> 
 
 
 def format_audit_entry(view: View, kept: AuditEntry) -> dict[str, Any]:
-    """A record as users see it."""
+    """Return an audit entry in its API form."""
     said = _decode(kept.record)
     node = view.get(Node, said.node)
     objects = [
@@ -163,7 +169,7 @@ def _describe_change(view: View, change: Change) -> AuditedObject | None:
 
 
 def _newly_used_secrets(view: View, change: Change) -> Iterator[AuditedObject]:
-    """The secrets that a service reads from now on, of those that were there."""
+    """Yield the existing secrets to which a service gains access."""
     if not isinstance(change.object, Service) or isinstance(change, Delete):
         return
     before = view.get(Service, change.object.id)
@@ -174,7 +180,7 @@ def _newly_used_secrets(view: View, change: Change) -> Iterator[AuditedObject]:
 
 
 def _is_marked_for_deletion(before: StoredObject | None, after: StoredObject) -> bool:
-    """Removed as soon as nothing needs it any more. The store has volumes only while they go."""
+    """Return whether the change marks the object for deferred deletion. A Volume is stored only while it is being deleted."""
     return isinstance(after, Volume) or (getattr(after, "pending_delete", False) and not _is_pending_delete(before))
 
 
@@ -192,7 +198,7 @@ def _display_name(object: Any) -> str:
 
 
 def _changed_fields(before: object, after: object, names: Iterable[str]) -> Iterator[str]:
-    """What differs, by the names below `spec` where it is there."""
+    """Yield the paths of the fields that differ, omitting the `spec` prefix."""
     for name in names:
         yield from _diff_paths(
             getattr(before, name), getattr(after, name), "" if name == "spec" else _api_field_name(after, name)

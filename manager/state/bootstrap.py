@@ -1,6 +1,6 @@
-"""The cluster of one: what a first start, and a cluster left by its user, begin with. Nothing has to be configured.
+"""Creates the initial state of a standalone cluster, on first start and after leaving a swarm. It needs no configuration.
 
-It has no CA and no join tokens yet: those come with `swarm init` (manager/ca/authority.py).
+The CA and the join tokens are created later, by `swarm init` (manager/ca/authority.py).
 """
 
 from __future__ import annotations
@@ -21,15 +21,17 @@ PREDEFINED_LABELS = {"com.docker.swarm.predefined": "true"}
 
 
 def describe_local_node() -> NodeDescription:
-    """What is known of this node before its worker tells the rest."""
+    """Return a minimal description of this node, for use until its worker reports the rest."""
     return NodeDescription(hostname=platform.node(), subnets=connected_subnets())
 
 
 def bootstrap_changes(
     view: View, node_id: str, pools: Sequence[str], described: NodeDescription | None = None
 ) -> list[Change]:
-    """What is missing in `view`: the cluster with its address pools, this node as its manager, the networks that always exist.
-    Raises Conflict where the view is another cluster's."""
+    """Return the changes that create any missing initial objects: the cluster, this node as its manager, and the built-in networks.
+
+    Raises Conflict if the view belongs to another cluster.
+    """
     check_cluster_membership(view, node_id)
     changes: list[Change] = []
     if not view.count(Cluster):
@@ -45,7 +47,7 @@ def bootstrap_changes(
 
 
 def check_cluster_membership(view: View, node_id: str) -> None:
-    """Raises Conflict where the store holds a cluster of which this node is no part: somebody's who uses the same etcd."""
+    """Raise Conflict if the store holds a cluster that this node is not part of, as can happen with a shared etcd."""
     if view.count(Cluster) and view.get(Node, node_id) is None:
         raise Conflict(
             "the store holds another cluster, of which this node is no part: choose another --store-prefix, "
@@ -68,5 +70,5 @@ def new_ingress_network() -> Network:
 
 
 def is_predefined_network(network: Network) -> bool:
-    """A node's own network that services may name; it is not listed among the cluster's."""
+    """Return whether this is a node-local network, which services can reference but which is not listed as a cluster network."""
     return network.spec.driver != "overlay"

@@ -1,4 +1,4 @@
-"""What the secrets and configs of a stack's revisions held: in the stack, sealed, each content once, by a name that follows from it."""
+"""Stores the data of the secrets and configs in a stack's revisions, encrypted and deduplicated by a keyed hash."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from manager.state.vault import Vault
 
 
 def content_hmac(key: bytes, stack: Stack, data: bytes) -> str:
-    """Equal for equal content, and of no use to who does not have the cluster's key."""
+    """Return an HMAC of `data`, which is equal for equal content and reveals nothing without the cluster key."""
     return hmac.digest(key, stack.id.encode() + b"/" + data, "sha256").hex()[:32]
 
 
 def content_seal_id(stack: Stack, name: str) -> str:
-    """What a content is bound to."""
+    """Return the associated data that binds encrypted content to its stack and name."""
     return f"{stack.id}/{name}"
 
 
 def reseal_stack_contents(stack: Stack, vault: Vault, key: bytes) -> Stack:
-    """`stack` with all contents sealed and named by another key of the cluster; what does not open here stays as it is."""
+    """Return `stack` with its contents re-encrypted and renamed under `key`. Content that cannot be decrypted is left unchanged."""
     names, contents = dict[str, str](), dict[str, bytes]()
     for name, data in stack.contents.items():
         place = content_seal_id(stack, name)

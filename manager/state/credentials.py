@@ -1,4 +1,4 @@
-"""What a user signs in by: how long it is good, what ends with what, and which uses are written down."""
+"""Manages users' tokens and certificates: expiry, revocation of derived sessions, and last-use tracking."""
 
 from __future__ import annotations
 
@@ -12,16 +12,14 @@ from common import users
 from common.model import Credential, Token, User
 from common.model.user import CERTIFICATE, DASHBOARD, TOKEN
 
-SESSION_LIFETIME = timedelta(
-    hours=8
-)  # of a session after its last use: a page's token, or the certificate of `shoal login`
+SESSION_LIFETIME = timedelta(hours=8)  # idle lifetime of a dashboard token or `shoal login` certificate
 USE_RECORD_INTERVAL = timedelta(seconds=users.USE_REPORT_INTERVAL)
-MAX_TOKENS = 100  # of one user, beside those of `shoal user create` and `renew`
+MAX_TOKENS = 100  # per user, excluding those from `shoal user create` and `renew`
 C = TypeVar("C", bound=Credential)
 
 
 def iter_credentials(user: User) -> Iterator[tuple[str, Credential]]:
-    """With the kind of each."""
+    """Yield each of the user's credentials with its kind."""
     if user.token:
         yield TOKEN, user.token
     if user.certificate:
@@ -34,7 +32,7 @@ def find_credential(user: User, digest: bytes) -> Credential | None:
 
 
 def revoke_credential(user: User, digest: bytes, now: datetime) -> User:
-    """The user once that is good for nothing any more."""
+    """Return the user without the credential `digest` and the sessions derived from it."""
     token, certificate = (
         None if one is None or one.digest == digest else one for one in (user.token, user.certificate)
     )
@@ -43,7 +41,7 @@ def revoke_credential(user: User, digest: bytes, now: datetime) -> User:
 
 
 def prune_sessions(user: User, now: datetime) -> User:
-    """Without the sessions that have ended, or whose source has."""
+    """Return the user without the sessions that have expired or whose source credential is no longer valid."""
     good = {known.digest for _, known in iter_credentials(user) if known.until > now}
     return replace(
         user,
@@ -56,14 +54,14 @@ def prune_sessions(user: User, now: datetime) -> User:
 
 
 def new_dashboard_token(source: Credential, digest: bytes, now: datetime) -> Token:
-    """For a page that was shown `source`."""
+    """Create the token of a dashboard session that signed in with `source`."""
     name = source.name if isinstance(source, Token) else ""
     until = min(now + SESSION_LIFETIME, source.until)
     return Token(digest=digest, until=until, used=now, name=name, kind=DASHBOARD, created_at=now, source=source.digest)
 
 
 def with_session(user: User, made: Token, now: datetime) -> User:
-    """Where there are too many, the one that was not used for longest makes way."""
+    """Return the user with a new session. At the limit, the least recently used session is evicted."""
     user = prune_sessions(user, now)
     others = user.tokens
     if len(others) >= MAX_TOKENS and (sessions := [one for one in others if one.kind != TOKEN]):
@@ -73,7 +71,7 @@ def with_session(user: User, made: Token, now: datetime) -> User:
 
 
 def record_credential_use(user: User, digests: Collection[bytes], now: datetime) -> User:
-    """After those were shown. The user itself where it was written down a short while ago."""
+    """Update the last-use time of the given credentials. Return `user` itself if they were all recorded recently."""
 
     def mark_used(known: C) -> C:
         if known.digest not in digests or now - known.used < USE_RECORD_INTERVAL / 2:

@@ -1,6 +1,6 @@
-"""What a service waits for before tasks of a new version run: other services that have to be started, healthy or completed.
+"""Evaluates `depends_on`: tasks of a new version wait until other services are started, healthy or completed.
 
-health.py says it in words.
+manager/state/health.py explains the wait to users.
 """
 
 from __future__ import annotations
@@ -15,18 +15,18 @@ from manager.state.trials import awaits_approval, is_canary_holding
 from manager.store.base import View
 from manager.store.indices import qualify_service_name
 
-_MAX_CYCLE_SEARCH = 100  # services among which a circle is looked for
+_MAX_CYCLE_SEARCH = 100  # services visited in a search for a cycle
 UPDATING_STATES = ("updating", "rollback_started")
 
 
 def resolve_dependency(view: View, service: Service, dependency: Dependency) -> Service | None:
-    """The service that `dependency` names."""
+    """Return the service that `dependency` refers to, unless it is missing or being deleted."""
     name = qualify_service_name(service.spec, dependency.service)
     return next((found for found in view.find(Service, "name", name) if not found.pending_delete), None)
 
 
 def first_unmet_dependency(view: View, service: Service) -> Dependency | None:
-    """The first dependency that is not as it has to be."""
+    """Return the first dependency that is not satisfied, or None."""
     for dependency in service.spec.depends_on:
         found = resolve_dependency(view, service, dependency)
         if not _is_condition_met(view, found, dependency.condition) if found else dependency.required:
@@ -35,8 +35,10 @@ def first_unmet_dependency(view: View, service: Service) -> Dependency | None:
 
 
 def find_dependency_cycle(view: View, spec: ServiceSpec) -> list[str]:
-    """The services by which one waits for itself, its own name last; empty where it does not. Never refused: while one service of a
-    stack is updated after the other, there may be a circle for a moment."""
+    """Return the dependency cycle through this service, with its own name last, or an empty list.
+
+    Cycles are not rejected, because one can exist briefly while the services of a stack are updated in sequence.
+    """
 
     def dependencies_of(name: str) -> list[str]:
         found = (service.spec for service in view.find(Service, "name", name))
@@ -48,18 +50,18 @@ def find_dependency_cycle(view: View, spec: ServiceSpec) -> list[str]:
 
 
 def is_rollout_settled(service: Service) -> bool:
-    """No part of the service is about to become another version."""
+    """Return whether the service is not waiting for dependencies, updating or awaiting approval."""
     updating = service.update_status is not None and service.update_status.state in UPDATING_STATES
     return not awaits_dependencies(service) and not updating and not awaits_approval(service)
 
 
 def has_service_started(view: View, service: Service) -> bool:
-    """Whether all its containers have started, however they do since. Those that wait for a canary do not start for now."""
+    """Return whether all containers have started, regardless of their current state. Tasks held back by a canary are ignored."""
     return is_canary_holding(service) or _is_condition_met(view, service, "started")
 
 
 def _is_condition_met(view: View, service: Service, condition: str) -> bool:
-    """The loops that make and replace tasks have done what they can for now: see the order in manager/loops/all.py."""
+    """Return whether the service satisfies `condition`. Assumes that the task loops have already run (see manager/loops/all.py)."""
     now, slots = count_service_tasks(view, service), desired_replicas(service.spec.mode) or 0
     if service.stopped or not is_rollout_settled(service) or now.coming:
         return False
@@ -74,6 +76,6 @@ def _is_condition_met(view: View, service: Service, condition: str) -> bool:
 
 
 def _had_started(task: Task) -> bool:
-    """A program that ended before its first health check was never RUNNING, but has an exit code."""
+    """Return whether the task's process ran. One that exits before its first health check is never RUNNING, but has an exit code."""
     container = task.status.container_status
     return task.status.up_since is not None or (container is not None and container.exit_code != 0)

@@ -1,4 +1,4 @@
-"""How a service is doing: the one answer that the API, metrics, the doctor and all clients show."""
+"""Computes a service's health. The API, the metrics, the doctor and all clients report this one result."""
 
 from __future__ import annotations
 
@@ -34,21 +34,25 @@ from manager.store.base import View
 from manager.store.indices import slot_key
 
 HEALTHY, CONVERGING, DEGRADED, FAILING, FAILED = "well", "changing", "troubled", "failing", "failed"
-FAILING_THRESHOLD = 3  # tasks that failed in a row: the next one will hardly do better
-PROMPT_FAILING_THRESHOLD = 11  # of those that follow at once: it takes as long
-STABLE_UPTIME = timedelta(seconds=10)  # a task that ran for so long got up
+FAILING_THRESHOLD = 3  # consecutive failures before a service counts as failing
+PROMPT_FAILING_THRESHOLD = 11  # takes about as long with prompt restarts
+STABLE_UPTIME = timedelta(seconds=10)  # uptime after which a restart counts as successful
 UNKNOWN_REASON = "no reason is known"
-_MAX_CHAIN_LENGTH = 20  # services that wait for one another: the first of more does not say what is wrong with the last
+_MAX_CHAIN_LENGTH = 20  # the longest dependency chain to follow
 
 _CONDITION_PHRASES = {"started": "to start", "healthy": "to be healthy", "completed": "to complete"}
 _PROGRESS_MESSAGES = {TaskState.PENDING: "looking for a node", TaskState.PREPARING: "fetching the image"}
 
 
 class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
-    """`state`: well (as its spec wants it), changing (on its way there), troubled (something is in the way), failing (again and again,
-    while the cluster goes on trying) or failed (nothing more happens by itself). `why`: what is in the way, or what it waits for; of one
-    that is well, that some nodes do not lead to it, that its update waits for approval, or that its last run failed. The numbers are those
-    of a Tally. `started`: as of `depends_on`."""
+    """Summarizes a service's health. The counts come from `TaskCounts`, and `started` is the `depends_on` condition.
+
+    `state` is "well" (matches its spec), "changing" (converging), "troubled" (blocked), "failing" (failing repeatedly, but still
+    retried) or "failed" (needs intervention).
+
+    `why` is the error or what the service is waiting for. For a healthy service, it can report that some nodes do not route to
+    it, that an update awaits approval or that its last run failed.
+    """
 
     state: str
     why: str
@@ -82,7 +86,7 @@ def assess_health(view: View, service: Service) -> ServiceHealth:
 
 
 def _assess_scheduled_job(view: View, service: Service) -> Assessment:
-    """A job with a schedule is well as long as its next runs will come, whatever became of the last one."""
+    """Assess a scheduled job, which is healthy as long as its next runs can start, regardless of the last result."""
     found = (
         (_assess_dependencies(view, service) or _assess_task_errors(view, service)) if active_runs(service) else None
     )
@@ -90,27 +94,27 @@ def _assess_scheduled_job(view: View, service: Service) -> Assessment:
 
 
 def describe_service_wait(view: View, service: Service) -> str:
-    """What the service waits for, as a user reads it; "" where it does not."""
+    """Return a user-facing description of what the service is waiting for, or ""."""
     return (_assess_dependencies(view, service) or _assess_disruption(view, service) or ("", ""))[1]
 
 
 def previous_task_error(view: View, task: Task) -> str:
-    """The error of the task before this one in its slot."""
+    """Return the error of the previous task in this task's slot, or "" if it did not fail."""
     before = (found for found in view.find(Task, "slot", slot_key(task)) if not should_run(found))
     last = max(before, key=lambda found: found.created_at, default=None)
     return last.status.err or UNKNOWN_REASON if last and last.status.state in FAILURE_STATES else ""
 
 
-Assessment = tuple[str, str]  # state and why
+Assessment = tuple[str, str]  # state and reason
 
 
 def _assess_dependencies(view: View, service: Service) -> Assessment | None:
-    """Where services wait for one another in a row, the last one says what is in the way of them all."""
+    """Assess a service that waits for dependencies. In a chain, the last service determines the reason for all of them."""
     if not awaits_dependencies(service) or first_unmet_dependency(view, service) is None:
         return None
     if judged := _assess_cycle(view, service):
         return judged
-    said: dict[str, str] = {}  # by the ids of those that wait
+    said: dict[str, str] = {}  # by ID of the waiting service
     while (
         service.id not in said and len(said) < _MAX_CHAIN_LENGTH and (dependency := _blocking_dependency(view, service))
     ):
@@ -137,7 +141,7 @@ def _assess_dependencies(view: View, service: Service) -> Assessment | None:
 
 
 def _assess_disruption(view: View, service: Service) -> Assessment | None:
-    """Of replicas that go one by one: one that stays until another one is up, where that takes more than its start."""
+    """Report a `one_by_one` service in which a replica cannot be replaced because another one is stuck."""
     for task in view.find(Task, "service", service.id) if service.spec.one_by_one else ():
         if (other := find_disruption_blocker(view, service, task)) and is_stuck(view, other):
             return DEGRADED, describe_peer_wait(view, service, other)
@@ -158,7 +162,7 @@ def _assess_cycle(view: View, service: Service) -> Assessment | None:
 
 
 def _assess_task_errors(view: View, service: Service) -> Assessment | None:
-    """Of a task that is not up, or only since a moment after another one that ended."""
+    """Report errors from a task that is blocked, unhealthy or only recently restarted."""
     for phase in ("late", "again", "unhealthy"):
         task = next(tasks_in_phase(view, service, phase), None)
         if task is None or (phase == "again" and view.now - (task.status.up_since or EPOCH) >= STABLE_UPTIME):
@@ -167,9 +171,9 @@ def _assess_task_errors(view: View, service: Service) -> Assessment | None:
             return CONVERGING, "a program starts again in its container"
         why = task.status.err or (previous_task_error(view, task) if task.tries else "its health check fails")
         if phase == "again" and task.tries == 1 and not why:
-            continue  # the one before had ended well
+            continue  # the previous task exited successfully
         if UNHEALTHY_ERROR in why and phase == "unhealthy":
-            return FAILED, why  # it goes on like that
+            return FAILED, why  # it will not be restarted
         if task.tries >= (PROMPT_FAILING_THRESHOLD if restarts_promptly(service) else FAILING_THRESHOLD):
             return FAILING, f"its tasks keep failing: {why or UNKNOWN_REASON}"
         return (DEGRADED, why) if why else (CONVERGING, "its last task ended, and another one follows")
@@ -177,7 +181,7 @@ def _assess_task_errors(view: View, service: Service) -> Assessment | None:
 
 
 def _assess_progress(view: View, service: Service, now: TaskCounts) -> Assessment:
-    """Where nothing is wrong but what failed for good."""
+    """Assess a service whose only possible errors are permanently failed tasks."""
     if now.coming:
         task = next(tasks_in_phase(view, service, "coming"), None)
         return CONVERGING, _PROGRESS_MESSAGES.get(task.status.state, "") if task else ""

@@ -1,7 +1,8 @@
-"""Where the data of services is. A task of `shoal up` goes where its volumes are, and waits for that node; others go anywhere.
+"""Tracks which node holds the data of each volume.
 
-A volume has a home as soon as a task with it is sent to a node. As long as no task has come with this release, it is on the nodes that say
-that they have it. What becomes of homes later is manager/loops/homes.py's.
+A task with pinned volumes, such as one started by `shoal up`, runs on their primary node and waits for that node. Other tasks can
+run anywhere. A placement (`VolumeHome`) is recorded when the first task that mounts the volume is assigned. Until then, the
+volume is assumed to be on the nodes that report it. manager/loops/homes.py handles failover and moves.
 """
 
 from __future__ import annotations
@@ -25,34 +26,34 @@ from manager.state.specs import task_spec
 from manager.store.base import View
 from manager.store.indices import TEMPLATE_KEY, base_slot_key
 
-NO_ELIGIBLE_NODE = frozenset(("",))  # no task may use the volume now
+NO_ELIGIBLE_NODE = frozenset(("",))  # matches no node: the volume is unavailable
 
 
 def pinned_volume_names(view: View, service: Service, task: Task, spec: TaskSpec) -> list[str]:
-    """Names of the task's volumes that have a home."""
+    """Return the names of the task's volumes that pin it to a primary node."""
     mounts = spec.container_spec.mounts if spec.container_spec else ()
     return _resolve_names(task, (mount for mount in mounts if _is_pinned(view, service, mount)))
 
 
 def single_writer_volume(view: View, service: Service) -> str:
-    """A volume with a home that the service's tasks write to, so that a new one must not start beside the old one; else ""."""
+    """Return a pinned volume that the tasks write to, or "". If there is one, old and new tasks must not overlap."""
     container = service.spec.task_template.container_spec
     found = single_writer_mounts(service.spec.mode, container.mounts if container else ())
     return next((mount.source for mount in found if _is_pinned(view, service, mount)), "")
 
 
 def local_volume_names(task: Task, spec: TaskSpec) -> list[str]:
-    """Names of those whose data is on one node, and is missed on others."""
+    """Return the names of the task's volumes whose data exists on only one node."""
     return _resolve_names(task, filter(is_placeable, spec.container_spec.mounts if spec.container_spec else ()))
 
 
 def _resolve_names(task: Task, mounts: Iterable[Mount]) -> list[str]:
     names = (SLOT_TEMPLATE.sub(str(task.slot), mount.source) for mount in mounts)
-    return [*dict.fromkeys(name for name in names if "{{" not in name)]  # others are made anew for each node or task
+    return [*dict.fromkeys(name for name in names if "{{" not in name)]  # other templates vary by node or task
 
 
 def task_mounts_volume(view: View, task: Task, name: str) -> bool:
-    """Whether the task uses the volume that is on its node."""
+    """Return whether the task mounts the node-local volume `name`."""
     spec = task_spec(view, task)
     return spec is not None and name in _resolve_names(task, filter(is_placeable, _matching_mounts(spec, name)))
 
@@ -68,8 +69,7 @@ def _matching_mounts(spec: TaskSpec, name: str) -> list[Mount]:
 
 
 def mounted_volume_names(view: View, service: Service) -> set[str]:
-    """Names of all volumes that the service's tasks mount, as far as they follow from the spec and the slot; none of one that is being
-    removed."""
+    """Return the names of the service's volumes that the spec and the slots determine. Empty if the service is being deleted."""
     container = service.spec.task_template.container_spec
     mounts = container.mounts if container and not service.pending_delete else ()
     sources = [mount.source for mount in mounts if mount.type == "volume"]
@@ -82,14 +82,14 @@ def mounted_volume_names(view: View, service: Service) -> set[str]:
 
 
 def has_per_slot_volumes(spec: TaskSpec) -> bool:
-    """Whether tasks of one service have homes of their own."""
+    """Return whether each slot has separate volumes."""
     return any(
         SLOT_TEMPLATE.search(mount.source) for mount in (spec.container_spec.mounts if spec.container_spec else ())
     )
 
 
 def _is_pinned(view: View, service: Service, mount: Mount) -> bool:
-    """Docker's services have no homes, unless they want something of the volume's data, or all services of the cluster have some."""
+    """Return whether the mount pins tasks to a node. Plain Swarm services opt in through volume labels or the cluster setting."""
     if not has_volume_affinity(service.spec.mode, mount):
         return False
     wanted = mount.volume_options and placement_labels(mount.volume_options.labels)
@@ -99,7 +99,7 @@ def _is_pinned(view: View, service: Service, mount: Mount) -> bool:
 
 
 def pinned_volume_users(view: View, name: str) -> Iterator[tuple[Service, Mount]]:
-    """Services whose tasks mount the volume where its home is, in the order of their names."""
+    """Yield each service that is pinned to the volume with its mount, ordered by service name."""
     found = {service.id: service for key in (name, TEMPLATE_KEY) for service in view.find(Service, "volume", key)}
     for service in sorted(found.values(), key=lambda service: service.spec.name):
         for mount in _matching_mounts(service.spec.task_template, name):
@@ -108,7 +108,10 @@ def pinned_volume_users(view: View, name: str) -> Iterator[tuple[Service, Mount]
 
 
 def colocated_volumes(view: View, home: VolumeHome) -> list[VolumeHome]:
-    """The homes that have to be on one node with this one, as tasks mount them together, and itself: the same list for each of them."""
+    """Return the placements that must share a node with `home` because tasks mount them together.
+
+    The list includes `home`, and is identical for every volume in it.
+    """
     names, left, seen = {home.spec.name}, [home.spec.name], set[tuple[str, str]]()
     while left:
         name = left.pop()
@@ -123,7 +126,7 @@ def colocated_volumes(view: View, home: VolumeHome) -> list[VolumeHome]:
 
 
 def _slot_volume_names(view: View, service: Service, slot: str) -> set[str]:
-    """Names of the volumes with homes that the service's task in this slot mounts; without one, its tasks in all slots."""
+    """Return the names of the pinned volumes that the service mounts in `slot`, or in all slots if that is empty."""
     container = service.spec.task_template.container_spec
     sources = [mount.source for mount in (container.mounts if container else ()) if _is_pinned(view, service, mount)]
     is_all = not slot and any(map(SLOT_TEMPLATE.search, sources))
@@ -134,12 +137,12 @@ def _slot_volume_names(view: View, service: Service, slot: str) -> set[str]:
 
 
 def is_primary_available(view: View, home: VolumeHome) -> bool:
-    """Whether the volume's node is there, and has it."""
+    """Return whether the primary node is ready and has the volume."""
     return is_node_ready(view, home.node_id) and _primary_has_volume(view, home)
 
 
 def _source_matches(source: str, name: str) -> bool:
-    """Whether a task in some slot mounts the volume by this source."""
+    """Return whether the mount source resolves to `name` in some slot."""
     if "{{" not in source:
         return source == name
     pattern = _slot_name_pattern(source)
@@ -147,7 +150,7 @@ def _source_matches(source: str, name: str) -> bool:
 
 
 def volumes_matching_source(view: View, source: str) -> set[str]:
-    """Names of the volumes that tasks mount by this source, as far as it tells; those of slots as far as some node had them."""
+    """Return the volume names that a mount source resolves to. A slot template matches only volumes that are already known."""
     if "{{" not in source:
         return {source}
     had = (name for node in view.all(Node) for name in node.description.volumes or ())
@@ -158,7 +161,7 @@ def volumes_matching_source(view: View, source: str) -> set[str]:
 
 @lru_cache(maxsize=4096)
 def _slot_name_pattern(source: str) -> re.Pattern[str] | None:
-    """Names that follow from the slot; None where they follow from something else."""
+    """Compile a regex for a per-slot volume name. Return None if the source has no slot placeholder or uses other placeholders."""
     first, *others = (re.escape(part) for part in SLOT_TEMPLATE.split(source))
     if not others or "{{" in SLOT_TEMPLATE.sub("", source):
         return None
@@ -167,20 +170,22 @@ def _slot_name_pattern(source: str) -> re.Pattern[str] | None:
 
 
 def desired_placement_spec(view: View, name: str) -> VolumeHomeSpec | None:
-    """What the services say that mount the volume, the first one where they differ; None where none does."""
+    """Merge the placement specs of the services that mount the volume; the first wins a conflict. Return None if no service does."""
     labels: dict[str, str] = {}
     mounts = [mount for _, mount in pinned_volume_users(view, name)]
     for mount in mounts:
         labels = (placement_labels(mount.volume_options.labels) if mount.volume_options else {}) | labels
     try:
         return parse_placement_spec(name, labels) if mounts else None
-    except ValueError:  # of a service from before these labels had a meaning
+    except ValueError:  # the service predates these labels
         return VolumeHomeSpec(name=name)
 
 
 def nodes_with_volume(view: View, name: str, service_id: str) -> frozenset[str]:
-    """Ids of the nodes that have the volume's data; none where it is still to come. Where several have one of that name and nobody noted
-    its home, it is where the service ran last."""
+    """Return the IDs of the nodes that have the volume's data, or an empty set if there is no data yet.
+
+    If several nodes have a volume of that name and no placement decides, the node on which the service last ran wins.
+    """
     home = find_placement(view, name)
     if home is not None and home.closed:
         return NO_ELIGIBLE_NODE
@@ -194,27 +199,27 @@ def nodes_with_volume(view: View, name: str, service_id: str) -> frozenset[str]:
 
 
 def slot_has_data(view: View, service: Service, task: Task) -> bool:
-    """Whether the task's slot had volumes before."""
+    """Return whether any volume of the task's slot already exists."""
     return any(
         nodes_with_volume(view, name, service.id) for name in local_volume_names(task, service.spec.task_template)
     )
 
 
 def has_replica(view: View, home: VolumeHome) -> bool:
-    """Whether another node has the data: then nobody begins anew."""
+    """Return whether another node has a replica, in which case the volume must not be recreated empty."""
     return any(state.taken != EPOCH and view.get(Node, id) for id, state in home.states.items() if id != home.node_id)
 
 
 def _primary_has_volume(view: View, home: VolumeHome) -> bool:
     node, name = view.get(Node, home.node_id), home.spec.name
-    told = home.states.get(home.node_id)  # a copy that is to become the volume is none yet
+    told = home.states.get(home.node_id)  # a replica awaiting promotion is not reported as a volume yet
     return node is not None and (
         bool(told and told.number) or _may_have_volume(node, name) or _has_task_using_volume(view, node, name)
     )
 
 
 def explain_volume_pinning(view: View, name: str, ids: Iterable[str]) -> str:
-    """Why no other node does: "volume data is on node db1, which is down"."""
+    """Explain why a task cannot run elsewhere, as in "volume data is on node db1, which is down"."""
     home = find_placement(view, name)
     if home is not None and home.closed:
         return f"volume {name} moves to {describe_nodes(view, (home.moving,))}"
@@ -224,7 +229,7 @@ def explain_volume_pinning(view: View, name: str, ids: Iterable[str]) -> str:
 
 
 def _describe_failover(view: View, home: VolumeHome) -> str:
-    """What becomes of a home that stays silent."""
+    """Describe the failover that follows if the primary stays unreachable, or return ""."""
     what = "a copy" if has_replica(view, home) else "an empty one" if home.spec.anew else ""
     return (
         f", and {what} takes its place after {home.spec.after // 10**9}s"
@@ -239,7 +244,7 @@ def is_node_ready(view: View, id: str) -> bool:
 
 
 def previous_volume_location(view: View, task: Task, spec: TaskSpec) -> tuple[str, str]:
-    """Where the slot's task before this one had its data, if that is still there and free: a volume's name and the node's id; else ""."""
+    """Return a volume name and the node ID of the slot's previous task, if the volume still exists there unused. Otherwise both are ""."""
     before = [
         other
         for other in view.find(Task, "slot", base_slot_key(task))
@@ -251,7 +256,7 @@ def previous_volume_location(view: View, task: Task, spec: TaskSpec) -> tuple[st
 
 
 def find_stranded_volumes(view: View, service: Service) -> Iterator[tuple[Task, str, Node]]:
-    """Running tasks whose volume is on the node where their slot ran before, with the volume's name."""
+    """Yield (task, volume name, node) for each running task that left a volume on the node where its slot ran before."""
     container = service.spec.task_template.container_spec
     if not any(is_placeable(mount) for mount in (container.mounts if container else ())):
         return
@@ -265,7 +270,7 @@ def find_stranded_volumes(view: View, service: Service) -> Iterator[tuple[Task, 
 
 
 def describe_nodes(view: View, ids: Iterable[str]) -> str:
-    """ "node db1, which is down"."""
+    """Describe nodes and their state, as in "node db1, which is down"."""
     nodes = sorted(filter(None, (view.get(Node, id) for id in ids)), key=node_name)
     states = {node.status.state: None for node in nodes if node.status.state != "ready"}
     which = f", which {'is' if len(nodes) == 1 else 'are'} {' or '.join(states)}" if states else ""
@@ -277,7 +282,7 @@ def find_placement(view: View, name: str) -> VolumeHome | None:
 
 
 def assign_primary(view: View, name: str, node_id: str) -> VolumeHome | None:
-    """The volume's home as soon as a task with it goes to the node; None where that is known."""
+    """Return the placement that makes `node_id` the volume's primary, or None if it already is."""
     before = find_placement(view, name)
     if before is None:
         return VolumeHome(
@@ -290,7 +295,7 @@ def assign_primary(view: View, name: str, node_id: str) -> VolumeHome | None:
 
 
 def awaits_volume_move(view: View, service: Service, task: Task) -> bool:
-    """Whether the task stays on its drained node as long as its data is on the way to another one."""
+    """Return whether the task stays on its drained node while its data is being moved to another one."""
     spec = task_spec(view, task)
     found = (find_placement(view, name) for name in (pinned_volume_names(view, service, task, spec) if spec else ()))
     return any(home.moving and home.node_id == task.node_id for home in found if home)
@@ -301,7 +306,7 @@ def _may_have_volume(node: Node, name: str) -> bool:
 
 
 def _has_task_using_volume(view: View, node: Node, name: str) -> bool:
-    """Whether a task is there that makes it, or is about to; or one that ran when the node was heard last."""
+    """Return whether a task on the node creates the volume, is about to, or was running at the node's last report."""
     there = view.find(Task, "node", node.id)
     for task in (task for task in there if should_run(task) or task.status.state is TaskState.RUNNING):
         service, spec = view.get(Service, task.service_id), task_spec(view, task)

@@ -1,6 +1,7 @@
-"""Whether labels of Traefik make web addresses: the cluster's setting says so, and each service's spec has it from there.
+"""Copies the cluster setting that enables routes from Traefik labels into each service's spec.
 
-So what looks at a spec needs no setting, and the services change with it: their tasks join the network by which nodes lead to them.
+Code that reads a spec therefore does not need the setting. Changing the setting updates the services, so that their tasks join
+the ingress network.
 """
 
 from __future__ import annotations
@@ -17,12 +18,12 @@ from manager.store.base import Put, View
 
 
 def apply_traefik_setting(view: View, spec: ServiceSpec) -> ServiceSpec:
-    """`spec` as the present setting has it."""
+    """Return `spec` with its `traefik` flag derived from the current setting."""
     return _with_traefik_flag(spec, count=any(cluster.web.traefik for cluster in view.all(Cluster)))
 
 
 def traefik_setting_updates(view: View, *, count: bool) -> Iterator[Put]:
-    """What changes with the setting."""
+    """Yield the service updates that result from changing the setting to `count`."""
     for service in view.all(Service):
         spec, previous = _with_traefik_flag(service.spec, count=count), service.previous_spec
         previous = previous and _with_traefik_flag(previous, count=count)
@@ -32,7 +33,7 @@ def traefik_setting_updates(view: View, *, count: bool) -> Iterator[Put]:
 
 
 def traefik_label_warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
-    """Sentences about labels that count, and are not understood."""
+    """Yield warnings about Traefik labels that are enabled but not understood."""
     if apply_traefik_setting(view, spec).traefik:
         found = traefik_routes(spec)
         yield from found.notes

@@ -1,4 +1,4 @@
-"""The cluster's accounts for registries as the store has them, and which services' images are pulled by them."""
+"""Reads and encrypts the cluster-wide registry credentials, and determines which of them a service uses."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Unseal = Callable[[str, bytes], bytes]
 
 
 class RegistryLogin(msgspec.Struct, frozen=True, kw_only=True):
-    """In the clear. `header`: the account as clients send it (X-Registry-Auth). `environment` is the helper's."""
+    """Holds decrypted credentials: the X-Registry-Auth `header` and the credential helper's `environment`."""
 
     header: str = ""
     environment: dict[str, str] = {}
@@ -28,12 +28,12 @@ def seal_registry_login(vault: Vault, id: str, login: RegistryLogin) -> bytes:
 
 
 def unseal_registry_login(unseal: Unseal, account: RegistryAccount) -> RegistryLogin:
-    """Raises Unavailable."""
+    """Decrypt the credentials. Raises Unavailable."""
     return msgspec.msgpack.decode(unseal(account.id, account.sealed), type=RegistryLogin)
 
 
 def auth_headers_by_registry(unseal: Unseal, accounts: Sequence[RegistryAccount]) -> dict[str, str]:
-    """By registry. Raises Unavailable."""
+    """Return the X-Registry-Auth header for each registry. Raises Unavailable."""
     return {account.spec.name: unseal_registry_login(unseal, account).header for account in accounts}
 
 
@@ -42,7 +42,7 @@ def find_registry_credentials(view: View, registry: str) -> RegistryAccount | No
 
 
 def credentials_for_service(view: View, service: Service) -> list[RegistryAccount]:
-    """Those for the registries of its images, also of the spec that it may return to."""
+    """Return the credentials that the service may use for the images in its current and previous specs."""
     if not view.count(RegistryAccount):
         return []
     specs = (service.spec, service.previous_spec)
@@ -52,13 +52,13 @@ def credentials_for_service(view: View, service: Service) -> list[RegistryAccoun
 
 
 def describe_credentials(account: RegistryAccount) -> str:
-    """For whoever may see a service that uses it. Why it fails is for admins."""
+    """Describe the credentials to any user that can see the service. The error details are omitted, because they are for admins only."""
     fails = " (it fails: `shoal registry accounts` says why)" if account.trouble else ""
     return f"the cluster's for {account.spec.name}{fails}"
 
 
 def image_registries(spec: ServiceSpec) -> Iterator[str]:
-    """Of the container's image first, then of those mounted in it."""
+    """Yield the registry of the container's image, then those of its image mounts."""
     if container := spec.task_template.container_spec:
         for image in (container.image, *(mount.source for mount in container.mounts if mount.type == "image")):
             with suppress(InvalidArgument):

@@ -1,6 +1,6 @@
-"""Finding one object by what a user calls it: id, name, or the beginning of an id.
+"""Resolves an object by ID, name or ID prefix.
 
-What others have is not found: so neither an answer nor a refusal tells anything of it.
+Objects outside the caller's scope are treated as missing, so neither results nor errors reveal them.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from common.model import Node, Service, Task
 from manager.state.seen import view_for_caller
 from manager.store.base import T, View
 
-_MAX_LISTED_NAMES = 5  # of several names
+_MAX_LISTED_NAMES = 5
 
 
 def require_object(view: View, kind: type[T], text: str) -> T:
-    """Raises NotFound, and InvalidArgument where `text` fits several objects."""
+    """Return the object that `text` identifies. Raises NotFound, or InvalidArgument if `text` is ambiguous."""
     found = find_object(view, kind, text)
     if found is None:
         raise NotFound(f"{kind.__name__.lower()} {text} not found", (kind.__name__.lower(), text))
@@ -25,7 +25,7 @@ def require_object(view: View, kind: type[T], text: str) -> T:
 
 
 def find_object(view: View, kind: type[T], text: str) -> T | None:
-    """The same with None where there is no such object."""
+    """Return the object that `text` identifies, or None. Raises InvalidArgument if `text` is ambiguous."""
     view = view_for_caller(view, caller.current())
     exact = view.get(kind, text)
     if exact is not None or not text:
@@ -44,13 +44,13 @@ def _find_by_name(view: View, kind: type[T], text: str) -> list[T]:
 
 
 def redact_if_hidden(view: View, object: T, text: str) -> str:
-    """`text`, which names the object, for whoever sees it: others only hear that there is one."""
+    """Return `text` if the caller may see the object, and an anonymous description otherwise."""
     shown = view_for_caller(view, caller.current()).get(type(object), object.id)
     return text if shown else f"a {type(object).__name__.lower()} of another stack"
 
 
 def object_names(object: object) -> tuple[str, ...]:
-    """What the object is called, beside its id."""
+    """Return the names that the object has in addition to its ID."""
     if isinstance(object, Node):
         return object.description.hostname, object.spec.name
     if isinstance(object, Task):
@@ -59,18 +59,18 @@ def object_names(object: object) -> tuple[str, ...]:
 
 
 def node_name(node: Node) -> str:
-    """What people call the node."""
+    """Return the node's hostname, or its ID if it has none."""
     return node.description.hostname or node.id
 
 
 def unique_node_name(view: View, node: Node) -> str:
-    """By what commands find this node and no other one: its name, or its id where others have the name too."""
+    """Return the node's name for use in a command, or its ID if the name is ambiguous."""
     name = node_name(node)
     return name if len(_find_by_name(view, Node, name)) == 1 else node.id
 
 
 def summarize_names(names: Sequence[str]) -> str:
-    """The first ones, and how many more."""
+    """Join the first few names and append the number of omitted ones."""
     return ", ".join(names[:_MAX_LISTED_NAMES]) + (
         f" and {len(names) - _MAX_LISTED_NAMES} more" if len(names) > _MAX_LISTED_NAMES else ""
     )
@@ -82,6 +82,6 @@ def service_name(view: View, id: str) -> str:
 
 
 def manager_addresses(view: View) -> list[str]:
-    """host:port of all managers, those that can be reached first."""
+    """Return the host:port of every manager, reachable ones first."""
     known = [node.manager_status for node in view.all(Node) if node.manager_status and node.manager_status.addr]
     return [status.addr for status in sorted(known, key=lambda status: status.reachability != "reachable")]

@@ -1,6 +1,6 @@
-"""Replicas that need one another, as members of a database do: services with `one_by_one`.
+"""Limits disruption for `one_by_one` services, whose replicas depend on each other as the members of a database do.
 
-None that is up ends for an update, a drained node or its volume's move while another one is not up.
+A healthy replica is not stopped for an update, a node drain or a volume move while another replica is unhealthy.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ def is_running_healthy(task: Task) -> bool:
 
 
 def find_unhealthy_peer(view: View, service: Service, slot: int) -> Task | None:
-    """The newest task of another replica that is not up, for which the one in `slot` has to wait; None where it may end."""
+    """Return the newest task of another replica that is not healthy, or None if the replica in `slot` may be stopped."""
     if not service.spec.one_by_one:
         return None
     tasks = (task for task in view.find(Task, "service", service.id) if task.desired_state is not TaskState.REMOVE)
@@ -33,7 +33,7 @@ def _is_slot_healthy(view: View, service: Service, tasks: list[Task]) -> bool:
 
 
 def find_disruption_blocker(view: View, service: Service, task: Task) -> Task | None:
-    """What keeps a task that is up, but would have to go, where it is: another replica's task."""
+    """Return the task of another replica that prevents this healthy task from being updated or drained, or None."""
     if not service.spec.one_by_one or not (should_run(task) and is_running_healthy(task)):
         return None
     update, version = service.update_status, task.spec_version
@@ -44,12 +44,12 @@ def find_disruption_blocker(view: View, service: Service, task: Task) -> Task | 
 
 
 def is_stuck(view: View, task: Task) -> bool:
-    """Whether it takes more than a start until the task is up."""
+    """Return whether the task is failing or blocked, as opposed to just starting."""
     return bool(task.tries or _task_error(view, task))
 
 
 def describe_peer_wait(view: View, service: Service, task: Task) -> str:
-    """ "waits for db.2 to be healthy: node db2 is down"."""
+    """Describe the wait, as in "waits for db.2 to be healthy: node db2 is down"."""
     trouble = _task_error(view, task)
     return f"waits for {service.spec.name}.{task.slot} to be healthy{trouble and f': {trouble}'}"
 

@@ -1,4 +1,4 @@
-"""Published ports of services that something else on a node has: what users are told of them."""
+"""Detects and describes conflicts between a service's published ports and other processes on a node."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ UNKNOWN_HOLDER = "another program"
 
 
 def has_single_live_node(view: View) -> bool:
-    """Whether no second node could lead to a service."""
+    """Return whether at most one node is up, so that no other node could route to a service."""
     return view.count(Node) - view.size(Node, "state", "down") <= 1
 
 
 def describe_port_conflict(view: View, node: Node, ports: Iterable[str], who: str = UNKNOWN_HOLDER) -> str:
-    """A sentence with what to do. `ports`: as "22/tcp"."""
+    """Describe a port conflict and its remedy or effect. `ports` have the form "22/tcp", and `who` is their holder."""
     has = f"{who} uses port {', '.join(ports)} on node {node_name(node)}"
     if has_single_live_node(view):
         return f"{has}, the only one: publish another port, or {_suggest_remedy(who)}"
@@ -35,14 +35,14 @@ def _suggest_remedy(who: str) -> str:
 
 
 def find_port_conflicts(view: View, ports: Iterable[PortConfig], held: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """Of ports that no service has published yet, those that are `held` on this node, and by whom."""
+    """Yield (port, holder) for each ingress port that is `held` on this node and that no service has published yet."""
     for port in ports:
         if port.publish_mode == "ingress" and (key := port_key(port)) in held and not view.find(Service, "port", key):
             yield key, held[key]
 
 
 def check_port_reachability(view: View, service: Service) -> tuple[str, bool]:
-    """Which of the service's ports other programs have on some nodes, and whether that is so on all of them."""
+    """Return a message about the first published port that another process holds on some node, and whether that affects every node."""
     for port in service.endpoint.ports:
         if port.publish_mode == "ingress" and (nodes := view.find(Node, "taken", port_key(port))):
             others = view.count(Node) - view.size(Node, "state", "down") - len(nodes)

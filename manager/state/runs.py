@@ -1,7 +1,7 @@
-"""A job's runs: which there are, when another one may begin, and how one ended. Pure.
+"""Provides pure functions that start, track and evaluate the runs of a job.
 
-A run is an iteration of the job. Plain jobs have one at a time, which nobody writes down: the next update removes its tasks. Runs of jobs
-that have a schedule, or that somebody ran again, are kept in `JobStatus.runs`.
+A run is one iteration of the job. A plain job has a single implicit run, whose tasks the next update removes. The runs of
+scheduled or manually rerun jobs are recorded in `JobStatus.runs`.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from manager.state.timetable import next_scheduled_time
 from manager.store.base import View
 
 RUNNING, COMPLETE, FAILED, STOPPED, SKIPPED = "running", "complete", "failed", "stopped", "skipped"
-MAX_CONCURRENT_RUNS = 20  # runs of one job: more will hardly ever end
-MAX_RUN_HISTORY = 100  # runs that are kept, whatever the cluster's limit is
+MAX_CONCURRENT_RUNS = 20  # per job; more would be unlikely to finish
+MAX_RUN_HISTORY = 100  # applies regardless of the cluster's limit
 
 
 def list_runs(service: Service) -> list[JobRun]:
-    """Oldest first."""
+    """Return the job's runs, oldest first, including the implicit run of a plain job."""
     status = service.job_status or JobStatus()
     if status.runs or service.spec.schedule or not is_job(service):
         return status.runs
@@ -45,7 +45,7 @@ def has_run_history(service: Service) -> bool:
 
 
 def reschedule_job(before: Service, after: Service, now: datetime) -> Service:
-    """After an update: runs that go on stay as they are, and a changed schedule counts from now on."""
+    """Return `after` with the runs of `before` preserved. If the schedule changed, compute the next run from `now`."""
     schedule, status = after.spec.schedule, before.job_status or JobStatus()
     at = status.next_run if schedule == before.spec.schedule else None
     at = at or (next_scheduled_time(schedule, now) if schedule else None)
@@ -53,7 +53,7 @@ def reschedule_job(before: Service, after: Service, now: datetime) -> Service:
 
 
 def awaits_first_run(service: Service) -> bool:
-    """Whether its schedule has brought no run yet."""
+    """Return whether the job is scheduled and has not run yet."""
     return service.spec.schedule is not None and not list_runs(service)
 
 
@@ -62,14 +62,14 @@ def active_runs(service: Service) -> list[JobRun]:
 
 
 def last_run_error(service: Service) -> str:
-    """Why the last run failed that was not stopped; "" where it went well."""
+    """Return the error of the last run that completed or failed, or "" if it succeeded."""
     ended = (run for run in reversed(list_runs(service)) if run.state in (COMPLETE, FAILED))
     last = next(ended, None)
     return f"run {last.number} failed: {last.err or 'no reason is known'}" if last and last.state == FAILED else ""
 
 
 def run_blocked_reason(service: Service) -> str:
-    """Why no other run may begin now; "" where it may."""
+    """Return the reason why another run cannot start now, or "" if it can."""
     present, schedule = active_runs(service), service.spec.schedule
     if present and schedule and schedule.overlap == FORBID:
         return f"still busy with run {present[-1].number}"
@@ -77,7 +77,7 @@ def run_blocked_reason(service: Service) -> str:
 
 
 def start_run(service: Service, now: datetime, due: datetime | None = None, args: list[str] | None = None) -> Service:
-    """With another run, in place of the present ones where the schedule says so."""
+    """Return the service with a new run, stopping the active runs if the overlap policy requires it."""
     known, number, schedule = list_runs(service), current_iteration(service) + 1, service.spec.schedule
     if schedule and schedule.overlap == REPLACE_RUN:
         known = stop_active_runs(known, now, f"run {number} took its place")
@@ -90,7 +90,7 @@ def start_run(service: Service, now: datetime, due: datetime | None = None, args
 
 
 def record_skipped_run(known: list[JobRun], due: datetime, why: str) -> list[JobRun]:
-    """With the note that no run began. Of several in a row only the last one stays."""
+    """Append a record of a skipped run. Consecutive skips are collapsed into the latest one."""
     before = known[:-1] if known and known[-1].state == SKIPPED else known
     return [*before, JobRun(state=SKIPPED, due=due, err=why)]
 
@@ -100,7 +100,7 @@ def stop_active_runs(known: list[JobRun], now: datetime, why: str) -> list[JobRu
 
 
 def prune_runs(known: list[JobRun], limit: int) -> list[JobRun]:
-    """Those that go on, the newest `limit` ones and as many that failed. A negative limit keeps all."""
+    """Retain the active runs and the newest `limit` finished, failed and skipped runs each. A negative limit means `MAX_RUN_HISTORY`."""
     limit = MAX_RUN_HISTORY if limit < 0 else min(max(limit, 1), MAX_RUN_HISTORY)
     over = [run for run in known if run.state not in (RUNNING, SKIPPED)]
     stay = {run.number for run in (*over[-limit:], *[run for run in over if run.state == FAILED][-limit:])}
@@ -115,12 +115,12 @@ def tasks_of_run(view: View, service: Service, run: JobRun) -> list[Task]:
 
 
 def is_job_slot_done(service: Service, tasks: list[Task]) -> bool:
-    """The slot with these tasks has completed, or failed for good."""
+    """Return whether the slot with these tasks has completed or failed permanently."""
     return _any_completed(tasks) or (not any(map(should_run, tasks)) and is_slot_finished(service, tasks))
 
 
 def evaluate_run(view: View, service: Service, run: JobRun) -> JobRun:
-    """`run` with its end, if all its slots are through. Nobody waits for tasks of a global job on nodes that are down."""
+    """Return `run` with its result if all its slots have finished. A global job does not wait for nodes that are down."""
     total, slots = total_completions(service.spec.mode), [*group_by_slot(tasks_of_run(view, service, run)).values()]
     through = [
         tasks

@@ -1,4 +1,4 @@
-"""Services whose number of tasks follows the load: which number they have, and what their tasks' use is measured against."""
+"""Provides helpers for autoscaled services: their replica count, and the baseline for measuring utilization."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from common.model.service import Limit, Replicated, Reservation, ResourceRequire
 from common.webaddresses import all_routes
 from manager.state.slots import desired_replicas
 
-NANO_CPUS_PER_CORE = 10**9  # as NanoCPUs
+NANO_CPUS_PER_CORE = 10**9
 
 
 def with_replica_count(spec: ServiceSpec, number: int) -> ServiceSpec:
@@ -19,8 +19,11 @@ def with_replica_count(spec: ServiceSpec, number: int) -> ServiceSpec:
 
 
 def preserve_autoscaled_replicas(before: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:
-    """`spec` with a number that its rule allows: the present one, where that follows the load already. Neither a file nor a client that
-    sends back what it read an hour ago undoes what the load asked for."""
+    """Return `spec` with its replica count clamped to the autoscaling limits.
+
+    If autoscaling was already enabled, the current count is preserved, so that a compose file or a stale spec cannot undo
+    scaling.
+    """
     rule = spec.autoscale
     if rule is None:
         return spec
@@ -29,18 +32,20 @@ def preserve_autoscaled_replicas(before: ServiceSpec, spec: ServiceSpec) -> Serv
 
 
 def is_per_task_metric(rule: Autoscale) -> bool:
-    """Whether each task says a number of its own."""
+    """Return whether the metric is scraped from each task separately."""
     return urlsplit(rule.url).hostname == "localhost"
 
 
 def wakes_on_request(spec: ServiceSpec) -> bool:
-    """Whether it may have no task, and gets one when somebody asks for one of its web addresses."""
+    """Return whether the service can scale to zero and is woken by a request to one of its routes."""
     return spec.autoscale is not None and not spec.autoscale.min and bool(all_routes(spec))
 
 
 def utilization_baseline(template: TaskSpec) -> tuple[int, int]:
-    """What 100 % are of a task's processors (in billionths) and memory (in bytes): what it reserves, or else its limit. Without both it is
-    one processor, and 0 bytes."""
+    """Return the NanoCPUs and bytes of memory that count as 100% utilization for a task.
+
+    Each is the reservation, or else the limit. The fallbacks are one CPU and 0 bytes.
+    """
     resources = template.resources or ResourceRequirements()
     reserved, limit = resources.reservations or Reservation(), resources.limits or Limit()
     return reserved.nano_cpus or limit.nano_cpus or NANO_CPUS_PER_CORE, reserved.memory_bytes or limit.memory_bytes

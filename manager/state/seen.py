@@ -1,4 +1,4 @@
-"""What of the state a user sees: all of it, or with the role deploy what belongs to his stacks and what all stacks share."""
+"""Restricts the state that a user can see. The deploy role sees only its own stacks and shared objects; other roles see everything."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ from common.model import (
 from manager.state.bootstrap import is_predefined_network
 from manager.store.base import Event, StoredObject, T, View
 
-SHARED_LABEL = "shoal.shared"  # the label by which an admin opens a network, a secret or a config to all stacks
+SHARED_LABEL = "shoal.shared"  # set by an admin to share a network, secret or config with all stacks
 
 
 class StackOwnership:
-    """Which stack things belong to; "" where that is none. `known`: stacks of which there may be nothing yet."""
+    """Determines which stack owns an object, or "" if none does. `known` adds the names of stacks that may have no objects yet."""
 
     def __init__(self, view: View, known: Collection[str] = ()) -> None:
         self._view = view
@@ -40,7 +40,7 @@ class StackOwnership:
 
     @cached_property
     def stacks(self) -> Collection[str]:
-        """All that anybody knows of, or that have left volumes."""
+        """Return the names of all known stacks, including those of which only volumes remain."""
         view = self._view
         deployed = (stack.spec.name for stack in view.all(Stack))
         return {
@@ -65,8 +65,10 @@ class StackOwnership:
         return ""
 
     def owner_of_name(self, name: str) -> str:
-        """What a stack has is called STACK_NAME: volumes are known by that alone on nodes. A template that could name another stack's
-        has no owner."""
+        """Return the owner of a name of the form STACK_NAME, which is all that identifies a volume on a node.
+
+        A template that could expand to another stack's name has no owner.
+        """
         fixed, template, _ = name.partition("{{")
         begins = [f"{stack}_" for stack in self.stacks]
         if template and any(begin.startswith(fixed) and begin != fixed for begin in begins):
@@ -74,7 +76,7 @@ class StackOwnership:
         return max(filter(fixed.startswith, begins), key=len, default="")[:-1]
 
     def owner_of_repository(self, repository: str) -> str:
-        """STACK, STACK/NAME, or STACK-NAME as `shoal up` calls what it builds."""
+        """Return the owner of a repository named STACK, STACK/NAME, STACK_NAME or STACK-NAME, which `shoal up` uses for built images."""
         if repository not in self._repositories:
             first = repository.partition("/")[0]
             found = (
@@ -89,17 +91,17 @@ def is_shared(object: Network | Secret | Config) -> bool:
 
 
 def caller_owns_name(view: View, asker: Caller, name: str) -> bool:
-    """Whether a thing of that name is the asker's, or would be."""
+    """Return whether an object with this name belongs, or would belong, to the caller."""
     return asker.role != DEPLOY or StackOwnership(view, asker.stacks).owner_of_name(name) in asker.stacks
 
 
 def view_for_caller(view: View, asker: Caller, given: Collection[str] = ()) -> View:
-    """`given`: ids of what an object of the asker's has already, from whoever made it."""
+    """Return the view that the caller may see. `given` adds the IDs of objects that one of the caller's objects already references."""
     return ScopedView(view, asker.stacks, given) if asker.role == DEPLOY and not isinstance(view, ScopedView) else view
 
 
 def event_for_caller(view: View, asker: Caller, event: Event) -> Event:
-    """The event with what the asker may know of it. Of a task whose service has gone everybody may see that it has gone, too."""
+    """Return the event with only the changes that the caller may see. The deletion of an orphaned task is visible to every user."""
     if asker.role != DEPLOY:
         return event
     confined = ScopedView(view, asker.stacks)
@@ -116,7 +118,7 @@ def _is_orphan_deletion(view: View, after: StoredObject | None, object: StoredOb
 
 
 class ScopedView:
-    """A View over another one, for the users of some stacks."""
+    """Filters a `View` down to what the users of the given stacks may see."""
 
     def __init__(self, view: View, stacks: Collection[str], given: Collection[str] = ()) -> None:
         self._view = view
@@ -137,7 +139,7 @@ class ScopedView:
             case Service() | Task() | Secret() | Config() | Network() | Volume() | Stack():
                 return self._owners.owner_of(object) in self._stacks
             case RegistryTag() | RegistryManifest() | RegistryBlob():
-                return self._owners.owner_of(object) in ("", *self._stacks)  # images of no stack are for all
+                return self._owners.owner_of(object) in ("", *self._stacks)  # unowned images are visible to all
         return False
 
     @property
@@ -166,7 +168,7 @@ class ScopedView:
         return {key: size for key in keys if (size := self.size(kind, index, key))}
 
     def size(self, kind: type[T], index: str, key: str) -> int:
-        if index == "phase":  # of one service: all its tasks are seen, or none
+        if index == "phase":  # the key covers one service, whose tasks are all visible or all hidden
             return self._view.size(kind, index, key) if any(self.latest(kind, index, key)) else 0
         return len(self.find(kind, index, key))
 

@@ -1,6 +1,6 @@
-"""What the loops over services share: slots, live tasks, how tasks are born and ended, which nodes can hold one.
+"""Provides the pure functions that the service loops share: slots, task creation and shutdown, node eligibility and restart policy.
 
-A slot is a place of a service that one running task fills; for global services it is a node. All functions are pure.
+A slot is the position in a service that one running task fills. For a global service, each node is a slot.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ from manager.store.indices import slot_key
 
 IdGenerator = Callable[[], str]
 
-MAX_TASKS_PER_RECONCILE = 2000  # tasks of one service that one look changes; the change brings the next
+MAX_TASKS_PER_RECONCILE = 2000  # tasks changed per reconcile; the commit triggers the next batch
 DEFAULT_RESTART_DELAY = 5 * SECOND
-COMPOSE_RESTART_DELAY = SECOND // 10  # as docker compose has it
+COMPOSE_RESTART_DELAY = SECOND // 10  # matches docker compose
 FAILURE_STATES = (TaskState.FAILED, TaskState.REJECTED)
 EXITED_STATES = (TaskState.COMPLETE, *FAILURE_STATES)
 
 
 def service_mode_name(service: Service) -> str:
-    """replicated, global, replicated-job or global-job."""
+    """Return "replicated", "global", "replicated-job" or "global-job"."""
     given = service.spec.mode
     if given.global_ is not None:
         return "global"
@@ -38,7 +38,7 @@ def service_mode_name(service: Service) -> str:
 
 
 def desired_replicas(given: ServiceMode) -> int | None:
-    """How many tasks a spec asks for at a time: one where it does not say, None where the nodes decide."""
+    """Return how many tasks should run concurrently. The default is 1, and global modes return None."""
     if given.global_ is not None or given.global_job is not None:
         return None
     job, plain = given.replicated_job, given.replicated
@@ -47,7 +47,7 @@ def desired_replicas(given: ServiceMode) -> int | None:
 
 
 def total_completions(given: ServiceMode) -> int | None:
-    """The same of a job from its beginning to its end."""
+    """Return how many tasks a replicated job must complete in total. Other modes return `desired_replicas`."""
     job = given.replicated_job
     return desired_replicas(given) if job is None or job.total_completions is None else job.total_completions
 
@@ -61,22 +61,22 @@ def current_iteration(service: Service) -> int:
 
 
 def current_generation(service: Service) -> tuple[int, int]:
-    """What new tasks of the service belong to: its spec's version and, of a job, the iteration."""
+    """Return the spec version and job iteration that new tasks belong to."""
     return service.spec_version.index, current_iteration(service)
 
 
 def stable_version(service: Service) -> Version:
-    """The version of new tasks that are not an update's first ones."""
+    """Return the spec version for new tasks outside the canary."""
     return Version(index=service.trial.before) if service.trial else service.spec_version
 
 
 def has_desired_version(service: Service, task: Task) -> bool:
-    """Whether the service wants tasks of this version for now. A job's run keeps its own."""
+    """Return whether the task's spec version is still desired. This is always true for a job, whose runs keep their version."""
     return is_job(service) or task.spec_version in (service.spec_version, stable_version(service))
 
 
 def awaits_dependencies(service: Service) -> bool:
-    """Whether tasks of the present turn must not run yet, because of what the service depends on."""
+    """Return whether `depends_on` still holds back the tasks of the current generation."""
     return bool(service.spec.depends_on) and service.cleared != current_generation(service)
 
 
@@ -85,12 +85,12 @@ def timedelta_from_ns(value: int) -> timedelta:
 
 
 def should_run(task: Task) -> bool:
-    """Wanted to run (a job's task: to complete)."""
+    """Return whether the task is meant to run or, for a job, to complete."""
     return task.desired_state.order <= TaskState.COMPLETE.order
 
 
 def is_on_lost_node(view: View, task: Task) -> bool:
-    """Assigned to a node that is down or was removed, so that nothing more will be heard of the task."""
+    """Return whether the task is assigned to a node that is down or removed, so that no more status updates will arrive."""
     if not task.node_id or task.status.state.order < TaskState.ASSIGNED.order:
         return False
     node = view.get(Node, task.node_id)
@@ -98,15 +98,14 @@ def is_on_lost_node(view: View, task: Task) -> bool:
 
 
 def can_keep_tasks(node: Node | None) -> bool:
-    """Whether tasks may stay on the node: it is neither gone, nor down, nor drained."""
+    """Return whether tasks may stay on the node: it exists and is neither down nor drained."""
     return node is not None and node.status.state != "down" and node.spec.availability != "drain"
 
 
 def waits_for_node(view: View, service: Service, task: Task) -> bool:
-    """A global service's task on a node that is down: none could take its place, so it is there still when the node is back.
+    """Return whether a global task stays assigned to a node that is down, since no other node could replace it.
 
-    Not where it is of an older spec, or an update would have to wait for the node; nor where the policy would leave it at that
-    if the node was off.
+    This does not apply to an outdated task, which would block an update, or if the restart policy is "none".
     """
     node = view.get(Node, task.node_id)
     if node is None or node.status.state != "down" or node.spec.availability == "drain":
@@ -118,19 +117,19 @@ def waits_for_node(view: View, service: Service, task: Task) -> bool:
 
 
 def accepts_tasks(node: Node) -> bool:
-    """Whether new tasks may come to the node, now or as soon as it is ready."""
+    """Return whether new tasks may be assigned to the node, now or once it is ready."""
     return node.status.state != "down" and node.spec.availability == "active"
 
 
 def is_task_stopped(view: View, task: Task) -> bool:
-    """No container of the task runs any more, as far as can be known."""
+    """Return whether the task has no running container, as far as the manager can determine."""
     return (
         task.status.state.terminal or task.status.state.order < TaskState.ASSIGNED.order or is_on_lost_node(view, task)
     )
 
 
 def group_by_slot(tasks: Iterable[Task]) -> dict[str, list[Task]]:
-    """Slot key → tasks, oldest first."""
+    """Group tasks by slot key, oldest first."""
     slots: dict[str, list[Task]] = defaultdict(list)
     for task in sorted(tasks, key=lambda task: task.created_at):
         slots[slot_key(task)].append(task)
@@ -147,8 +146,11 @@ def new_task(
     version: Version | None = None,
     run: JobRun | None = None,
 ) -> Task:
-    """A task NEW of the service's present spec, or of the `version` that runs still; `ready`: it must wait for a predecessor before it
-    runs. A job's task belongs to a `run`, with the spec of that."""
+    """Create a task in state NEW, with the service's current spec or an older `version`.
+
+    With `ready`, the task waits for its predecessor before it runs. A job's task belongs to `run` and uses that run's spec
+    version.
+    """
     job = is_job(service)
     ready = ready or awaits_dependencies(service)
     running = TaskState.COMPLETE if job else TaskState.RUNNING
@@ -167,7 +169,7 @@ def new_task(
 
 
 def lifecycle_changed(change: ObjectChange) -> bool:
-    """A task's birth, end or changed wish; not every step of a starting task."""
+    """Return whether a task was created, deleted, terminated or given a new desired state. Ignores intermediate startup states."""
     before, after = change.before, change.after
     if not isinstance(before, Task) or not isinstance(after, Task):
         return True
@@ -179,20 +181,20 @@ def shut_down_task(task: Task) -> Put:
 
 
 def remove_task(task: Task) -> Change:
-    """End the task and its record: at once where no worker has it, else when its worker reports the end."""
+    """Delete an unassigned task immediately. An assigned task is marked for removal, and deleted once its worker reports the exit."""
     if task.status.state.order < TaskState.ASSIGNED.order:
         return Delete(task)
     return Put(replace(task, desired_state=TaskState.REMOVE))
 
 
 def restart_policy(service: Service) -> TaskRestartPolicy:
-    """As cron does, a schedule leaves it at a run that failed, unless somebody says otherwise."""
+    """Return the service's restart policy. Like cron, a scheduled job does not retry a failed run by default."""
     default = TaskRestartPolicy(condition="none" if service.spec.schedule else "any")
     return service.spec.task_template.restart_policy or default
 
 
 def restarts_promptly(service: Service) -> bool:
-    """Whether tasks are started again as docker compose does it, where the file names no delay."""
+    """Return whether the service restarts quickly, as in docker compose. This applies to projects that set no restart delay."""
     return restart_policy(service).delay is None and COMPOSE_MODE_LABEL in service.spec.labels
 
 
@@ -204,9 +206,10 @@ def restart_delay(service: Service) -> timedelta:
 
 
 def may_restart(service: Service, task: Task) -> bool:
-    """Whether the policy gives the ended `task` a successor. Its attempts are counted up to the moment of its end.
+    """Return whether the restart policy replaces the exited `task`. Attempts are counted as of its exit time.
 
-    docker compose never stops what is unhealthy: where we do, that is no end to leave it at.
+    docker compose never stops an unhealthy container, so a project's task that was stopped as unhealthy is replaced even under
+    "none".
     """
     policy = restart_policy(service)
     if policy.condition == "none":
@@ -219,9 +222,9 @@ def may_restart(service: Service, task: Task) -> bool:
 
 
 def counted_restarts(service: Service, task: Task) -> tuple[datetime, ...]:
-    """The restarts of the task's slot that count against max_attempts: those in the window before the task's end.
+    """Return the slot's restarts that count toward `max_attempts`: those within the window before the task exited.
 
-    Only time in which the slot's tasks ran counts, or a window shorter than the delay would forget every restart.
+    Only uptime counts toward the window. Otherwise, a window shorter than the restart delay would never contain a restart.
     """
     policy = restart_policy(service)
     if not policy.max_attempts or not has_desired_version(service, task):
@@ -233,23 +236,23 @@ def counted_restarts(service: Service, task: Task) -> tuple[datetime, ...]:
 
 
 def restart_timestamp(service: Service, task: Task) -> datetime:
-    """The moment of the ended task's restart, on the clock of `restarts`: it stands still while nothing runs."""
+    """Return the time of the exited task's restart on the clock of `Task.restarts`, which advances only while a task runs."""
     return task.restarts[-1] + task_uptime(service, task) if task.restarts else task.status.timestamp
 
 
 def task_uptime(service: Service, task: Task) -> timedelta:
-    """How long the ended task was up."""
+    """Return how long the exited task was up."""
     status = task.status
     if status.up_since is not None:
         return status.timestamp - status.up_since
     if status.state == TaskState.REJECTED or not status.healthy:
         return timedelta()
-    # A worker of an older release does not say since when.
+    # Older workers do not report `up_since`.
     return max(status.timestamp - task.created_at - restart_delay(service), timedelta())
 
 
 def is_slot_finished(service: Service, tasks: list[Task]) -> bool:
-    """Of a slot without live tasks: its newest one ended by itself, and the restart policy leaves it at that."""
+    """Return whether a slot without active tasks is done: its newest task exited unprompted, and the policy does not restart it."""
     newest = tasks[-1]
     return (
         newest.status.state in EXITED_STATES

@@ -1,7 +1,6 @@
-"""Which spec a task runs. A task names a version of its service's task template; here the two meet again.
+"""Versions a service's task template, and resolves the version that a task references to its spec.
 
-Owns `Service.spec_version` and `Service.past_templates`. Filling in what else a task needs is the API's and the
-dispatcher's work.
+This module owns `Service.spec_version` and `Service.past_templates`. The API and the dispatcher fill in the rest of a task.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ from manager.store.base import View
 
 
 def task_spec(view: View, task: Task) -> TaskSpec | None:
-    """The spec that `task` runs; None where its service is gone and took the spec with it."""
+    """Return the spec that `task` runs, or None if it was deleted along with the service."""
     if task.spec is not None:
         return task.spec
     service = view.get(Service, task.service_id)
@@ -51,7 +50,7 @@ def task_spec(view: View, task: Task) -> TaskSpec | None:
 
 
 def _with_run_args(service: Service, task: Task, spec: TaskSpec) -> TaskSpec:
-    """With the arguments that the task's run was given instead."""
+    """Apply the argument override of the task's job run, if there is one."""
     if task.job_iteration is None or service.job_status is None or spec.container_spec is None:
         return spec
     args = next((run.args for run in service.job_status.runs if run.number == task.job_iteration.index), None)
@@ -59,14 +58,14 @@ def _with_run_args(service: Service, task: Task, spec: TaskSpec) -> TaskSpec:
 
 
 def template_at_version(service: Service, version: int) -> TaskSpec:
-    """The task template of that version; the present one where the version is not known any more."""
+    """Return the task template of `version`, or the current template if that version is no longer stored."""
     if version == service.spec_version.index:
         return service.spec.task_template
     return service.past_templates.get(version, service.spec.task_template)
 
 
 def resolve_task(view: View, task: Task, **changes: Any) -> Task:
-    """`task` as it leaves the store: with its spec, with its networks, and with these `changes`."""
+    """Return `task` with its spec and networks filled in and `changes` applied, for use outside the store."""
     if task.networks_attachments:
         changes["networks_attachments"] = tuple(
             replace(attachment, network=view.get(Network, attachment.network_id))
@@ -76,23 +75,23 @@ def resolve_task(view: View, task: Task, **changes: Any) -> Task:
 
 
 def host_ports(spec: ServiceSpec) -> list[PortConfig]:
-    """Ports published on the task's own node: the one part of the endpoint that a running task cannot change."""
+    """Return the host-mode ports, which are the only part of the endpoint that cannot change while a task runs."""
     return [port for port in spec.endpoint_spec.ports if port.publish_mode == "host"] if spec.endpoint_spec else []
 
 
 def uses_ingress(spec: ServiceSpec) -> bool:
-    """Whether every node leads to the service, by a published port or a web address: its tasks are on the ingress network then."""
+    """Return whether the service has an ingress port or a route, which puts its tasks on the ingress network."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
     return any(port.publish_mode == "ingress" for port in ports) or bool(all_routes(spec))
 
 
 def is_same_template(one: TaskSpec, other: TaskSpec) -> bool:
-    """Whether two templates ask for the same. Where there is nothing to say, some clients leave a part out and others send it empty."""
+    """Return whether two templates are equivalent. Some clients omit an empty section, while others send it."""
     return one == other or _normalize_template(one) == _normalize_template(other)
 
 
 def differs_only_in_files(one: TaskSpec, other: TaskSpec) -> bool:
-    """Whether nothing but the content of secrets and configs differs, and running tasks want to hear of that."""
+    """Return whether only the content of secrets and configs differs, and the tasks accept in-place updates through `on_change`."""
     container = other.container_spec
     return bool(container and container.on_change) and is_same_template(
         _without_file_ids(one), _without_file_ids(other)
@@ -107,12 +106,12 @@ def _without_file_ids(spec: TaskSpec) -> TaskSpec:
 
 
 def is_same_service_spec(one: ServiceSpec, other: ServiceSpec) -> bool:
-    """The same for all of two services' specs."""
+    """Return whether two service specs are equal after normalization."""
     return one == other or normalize_service_spec(one) == normalize_service_spec(other)
 
 
 def normalize_service_spec(spec: ServiceSpec) -> ServiceSpec:
-    """With all that may be left out: what is equal then is the same in effect."""
+    """Fill in all optional fields, so that equivalent specs compare equal."""
     endpoint = spec.endpoint_spec or EndpointSpec()
     return replace(
         spec,
@@ -130,8 +129,7 @@ def _normalize_update_config(config: UpdateConfig | None) -> UpdateConfig:
 
 
 def without_mutable_fields(spec: TaskSpec) -> TaskSpec:
-    """What a task has from its start to its end: not how it is restarted, nor whether what it mounts had to be there or was made, nor what
-    else becomes of its data."""
+    """Strip the fields that can change without replacing a task: the restart policy, mount creation options and volume data labels."""
     container = spec.container_spec or ContainerSpec()
     container = replace(container, mounts=[*map(_without_creation_options, container.mounts)])
     return replace(spec, restart_policy=None, container_spec=container)
@@ -150,13 +148,15 @@ def _without_creation_options(mount: Mount) -> Mount:
 
 
 def without_placement(spec: TaskSpec) -> TaskSpec:
-    """What a running task cannot change: of the rest, all but where it may run."""
+    """Strip the placement too, leaving only the fields that a running task can never change."""
     return replace(without_mutable_fields(spec), placement=None)
 
 
 def is_version_outdated(service: Service, version: int) -> bool:
-    """Whether all tasks of another version have to make room. They need not where only placement changed; the template is
-    equal where ports on the tasks' nodes changed."""
+    """Return whether all tasks of the older `version` must be replaced, which is unnecessary if only the placement changed.
+
+    Identical templates mean that the version was created for another reason, such as a change of host ports.
+    """
     ours, wanted = template_at_version(service, version), service.spec.task_template
     return ours == wanted or not is_same_template(without_placement(ours), without_placement(wanted))
 
@@ -183,21 +183,23 @@ def _normalize_template(spec: TaskSpec) -> TaskSpec:
 
 
 def prune_past_templates(service: Service, used: set[int]) -> Service:
-    """`service` without the past templates that no task runs, nor will run."""
+    """Return `service` without the past templates that no task runs or will run."""
     used = used | ({service.trial.before} if service.trial else set())
     return replace(service, past_templates={n: spec for n, spec in service.past_templates.items() if n in used})
 
 
 def force_new_version(service: Service) -> Service:
-    """`service` with the same spec under a new version, so that new tasks take over from all present ones."""
+    """Return `service` with the same spec under a new version, so that all tasks are replaced."""
     past = {**service.past_templates, service.spec_version.index: service.spec.task_template}
     return replace(service, spec_version=Version(index=max(past) + 1), past_templates=past, trial=None)
 
 
 def apply_service_spec(service: Service, spec: ServiceSpec, *, in_place: bool = False) -> Service:
-    """`service` with `spec`, under a new version only if new tasks are needed, under the old one if a template returns.
+    """Return `service` with `spec`.
 
-    `in_place`: where nothing but files changed, running tasks get the new ones and are not replaced.
+    The version changes only if new tasks are needed, and a restored template reuses its old version.
+
+    With `in_place`, a change to only secrets and configs updates the running tasks instead of replacing them.
     """
     spec = preserve_autoscaled_replicas(service.spec, spec)
     service = replace(service, respecified_at=service.version.index, stopped=False)

@@ -1,4 +1,4 @@
-"""Counts a service's tasks from an index. Only tasks that have ended for good are examined individually."""
+"""Counts a service's tasks from an index. Only permanently terminated tasks are examined individually."""
 
 from __future__ import annotations
 
@@ -24,9 +24,15 @@ from manager.store.indices import phase_keys, slot_key
 
 
 class TaskCounts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """`wanted`: tasks that should run or, of a job, complete; of a global service, as many as its loop made. `coming`: those on their way.
-    `starting`: up, but their health is not known yet. `running`: of any version. `healthy`: of these, those whose health check does not
-    fail. `done`: ended well for good. `ready`: as the present spec wants them, so healthy or done."""
+    """Counts a service's tasks by phase.
+
+    * `wanted`: should run or, for a job, complete. For a global service, the number that its loop created.
+    * `coming`: not started yet.
+    * `starting`: started, but the health is not known yet.
+    * `running`: running at any version. `healthy` counts those whose health check is not failing.
+    * `done`: completed successfully and will not restart.
+    * `ready`: healthy at the desired version, or done.
+    """
 
     wanted: int
     coming: int
@@ -38,7 +44,7 @@ class TaskCounts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 def count_service_tasks(view: View, service: Service) -> TaskCounts:
-    """Tasks on nodes that are down do not count. Only global services keep such ones, until the nodes are back."""
+    """Count the service's tasks, excluding those on nodes that are down, which only global services retain."""
     total, job, (present, *past) = total_completions(service.spec.mode), is_job(service), _generations(service)
     total = 0 if service.stopped or awaits_first_run(service) else total
     down = view.find(Node, "state", "down") if total is None else ()
@@ -75,12 +81,12 @@ def count_service_tasks(view: View, service: Service) -> TaskCounts:
 
 
 def tasks_in_phase(view: View, service: Service, phase: str) -> Iterator[Task]:
-    """Tasks of the present version, or of a job's present iteration: those first that came into the phase last."""
+    """Iterate over the tasks of the current version or job iteration in `phase`, most recent first."""
     return view.latest(Task, "phase", f"{service.id}.{_generations(service)[0]}.{phase}")
 
 
 def final_tasks(view: View, service: Service, phase: str) -> Iterator[Task]:
-    """Of those that are complete or failed, the ones that nothing follows.
+    """Iterate over the tasks in phase "complete" or "failed" that will not be replaced.
 
     A restored version keeps its index, so the slot's history can hold tasks from an earlier deployment of that version.
     """
@@ -91,10 +97,10 @@ def final_tasks(view: View, service: Service, phase: str) -> Iterator[Task]:
 
 
 def _is_newest_in_slot(view: View, task: Task) -> bool:
-    """Whether nobody had the slot's work done again."""
+    """Return whether the task is the newest in its slot."""
     return all(other.created_at <= task.created_at for other in view.find(Task, "slot", slot_key(task)))
 
 
 def _generations(service: Service) -> list[int]:
-    """What tasks of the service may belong to, the present one first: older iterations of a job do not count."""
+    """Return the spec versions that tasks may have, current first. For a job, return only the current iteration."""
     return [current_iteration(service)] if is_job(service) else [service.spec_version.index, *service.past_templates]

@@ -1,4 +1,4 @@
-"""Targets of backups as the store has them, and as nodes get them."""
+"""Converts backup targets between their stored form and the forms that nodes and users receive."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from manager.store.base import View
 
 
 def resolve_target_nodes(view: View, target: Target) -> Target:
-    """With the ids of nodes in place of what a user calls them. Raises NotFound, InvalidArgument."""
+    """Replace the node names in the target's repository with node IDs. Raises NotFound or InvalidArgument."""
     if not target.repository.startswith(NODES_PREFIX):
         return target
     names = [name.strip() for name in target.repository.removeprefix(NODES_PREFIX).split(",")]
@@ -39,20 +39,20 @@ def seal_backup_target(vault: Vault, target: Target) -> BackupTarget:
 
 
 def unseal_backup_target(view: View, unseal: Callable[[str, bytes], bytes], target: BackupTarget) -> Target:
-    """Raises Unavailable."""
+    """Decrypt a target and add the addresses of its nodes. Raises Unavailable."""
     found = msgspec.msgpack.decode(unseal(target.id, target.sealed), type=Target)
     return replace(found, places=repository_nodes(view, target.spec))
 
 
 def repository_nodes(view: View, spec: BackupTargetSpec) -> list[NodeLocation]:
-    """The nodes that keep the repository, without those that have left the cluster."""
+    """Return the nodes that store the repository, skipping those that have left the cluster."""
     ids = spec.repository.removeprefix(NODES_PREFIX).split(",") if spec.repository.startswith(NODES_PREFIX) else ()
     nodes = filter(None, (view.get(Node, id) for id in ids))
     return [NodeLocation(node_id=node.id, host=node_name(node), address=node.description.peers) for node in nodes]
 
 
 def with_node_names(view: View, spec: BackupTargetSpec) -> BackupTargetSpec:
-    """With the names of nodes."""
+    """Replace the node IDs in the spec's repository with node names."""
     places = repository_nodes(view, spec)
     return replace(spec, repository=NODES_PREFIX + ",".join(place.host for place in places)) if places else spec
 
@@ -62,6 +62,6 @@ def find_backup_target(view: View, name: str) -> BackupTarget | None:
 
 
 def volumes_using_target(view: View, name: str) -> list[VolumeHome]:
-    """Volumes that are saved there by a plan."""
+    """Return the volumes whose backup plan uses the target `name`."""
     homes = (home for home in view.all(VolumeHome) if home.spec.backup and home.spec.backup.to == name)
     return sorted(homes, key=lambda home: home.spec.name)

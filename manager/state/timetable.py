@@ -1,7 +1,7 @@
-"""When a schedule's times come: cron's notation in a time zone. Pure.
+"""Evaluates cron schedules in a time zone.
 
-As in cron, a time that a change of the clocks leaves out comes right after the change, and one that comes twice counts once. Schedules
-whose minute or hour begins with `*` go by the time that passes.
+As in cron, a time that a daylight saving change skips fires right after the change, and a repeated time fires once. Schedules
+whose minute or hour field starts with `*` follow elapsed time instead.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _CRON_ALIASES = {
 
 
 def validate_cron_schedule(schedule: Schedule) -> None:
-    """Raises InvalidArgument."""
+    """Raise InvalidArgument if the time zone or the expression is invalid, or the schedule never fires."""
     from cronsim import CronSimError
 
     try:
@@ -45,12 +45,12 @@ def validate_cron_schedule(schedule: Schedule) -> None:
 
 @lru_cache(maxsize=1000)
 def next_scheduled_time(schedule: Schedule, after: datetime) -> datetime | None:
-    """The first time that comes after a moment; None where none does."""
+    """Return the first scheduled time after `after`, or None if there is none."""
     return next((moment for moment in _iter_scheduled_times(schedule, after) if moment > after), None)
 
 
 def last_scheduled_time(schedule: Schedule, since: datetime, now: datetime) -> datetime:
-    """The last time that has come by now. `since` is one of them: others may have come after it."""
+    """Return the most recent scheduled time up to `now`. `since` is a scheduled time and the lower bound."""
     before = (
         moment for moment in _iter_scheduled_times(schedule, now.replace(microsecond=1), reverse=True) if moment <= now
     )
@@ -58,7 +58,7 @@ def last_scheduled_time(schedule: Schedule, since: datetime, now: datetime) -> d
 
 
 def _iter_scheduled_times(schedule: Schedule, start: datetime, *, reverse: bool = False) -> Iterator[datetime]:
-    """In UTC: times of one zone would be compared by what its clocks show."""
+    """Iterate over the scheduled times in UTC, because datetimes in the same zone would compare by wall clock time."""
     from cronsim import CronSim  # most clusters have no schedules
 
     cron = _CRON_ALIASES.get(schedule.cron.strip().lower(), schedule.cron)

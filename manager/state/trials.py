@@ -1,5 +1,6 @@
-"""Updates that begin with a canary: a few tasks get the new version, and the others keep the one before until it is approved, or was quiet
-for a while. Owns `Service.trial`; loops/updater.py says when the canary is well.
+"""Tracks canary updates. A few tasks get the new version, and the rest wait for approval or for a quiet period to pass.
+
+This module owns `Service.trial`, the canary state. manager/loops/updater.py decides when the canary is healthy.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ IN_PROGRESS_MESSAGE = "update in progress"
 
 
 def with_canary_state(view: View, before: Service, after: Service) -> Service:
-    """`after`, which `before` became by a new spec, with its trial. What a rollback returns to stays the spec before the trial."""
+    """Return the updated service `after` with its canary state. The rollback target remains the spec from before the canary."""
     if before.trial and before.previous_spec:
         after = replace(after, previous_spec=before.previous_spec)
     if after.spec.canary is None:
@@ -31,14 +32,14 @@ def with_canary_state(view: View, before: Service, after: Service) -> Service:
 
 
 def rollback_target(service: Service) -> ServiceSpec | None:
-    """What a rollback returns to: after a trial with as many tasks as there are now."""
+    """Return the spec that a rollback restores. During a canary update, it keeps the current replica count."""
     if service.trial is None or service.previous_spec is None:
         return service.previous_spec
     return replace(service.previous_spec, mode=service.spec.mode)
 
 
 def _start_canary(view: View, before: Service, after: Service) -> CanaryState | None:
-    """Where no task runs, or all may stay, there is nothing to try."""
+    """Create the canary state, or return None if no running task needs to be replaced."""
     number = before.trial.before if before.trial else before.spec_version.index
     slots = group_by_slot(filter(should_run, view.find(Task, "service", before.id)))
     if is_job(after) or not slots or number == after.spec_version.index or not is_version_outdated(after, number):
@@ -56,18 +57,18 @@ def requires_approval(service: Service) -> bool:
 
 
 def awaits_approval(service: Service) -> bool:
-    """Whether the update waits for somebody's approval, and for nothing else."""
+    """Return whether the update is waiting only for a user's approval."""
     return service.trial is not None and service.trial.asked_at is not None and is_update_paused(service)
 
 
 def is_canary_active(service: Service) -> bool:
-    """Whether the canary is on its way, or others wait for it. Neither is so after a failure, nor as long as the service has no tasks."""
+    """Return whether the canary is rolling out or holding back the other tasks. False after a failure and while there are no tasks."""
     status = service.update_status
     return service.trial is not None and status is not None and (status.state == "updating" or awaits_approval(service))
 
 
 def is_canary_holding(service: Service) -> bool:
-    """Whether the canary is up, and the others wait: for approval, or for the end of a quiet while."""
+    """Return whether the canary is up and the other tasks are waiting for approval or for the quiet period to end."""
     status = service.update_status
     return status is not None and is_canary_active(service) and status.message != IN_PROGRESS_MESSAGE
 
@@ -77,7 +78,7 @@ def is_update_paused(service: Service) -> bool:
 
 
 def request_approval(service: Service, message: str, now: datetime) -> Service:
-    """Docker's clients know of pauses, and show their message."""
+    """Pause the update until it is approved. Docker clients understand the paused state and display its message."""
     assert service.trial is not None
     assert service.update_status is not None
     status = replace(service.update_status, state="paused", message=message)
@@ -86,7 +87,7 @@ def request_approval(service: Service, message: str, now: datetime) -> Service:
 
 
 def resume_canary(service: Service) -> Service:
-    """The canary has to be completed first, or to become well again."""
+    """Return the update to the in-progress state, because the canary is incomplete or no longer healthy."""
     assert service.update_status is not None
     return replace(
         clear_approval_request(service),
@@ -95,7 +96,7 @@ def resume_canary(service: Service) -> Service:
 
 
 def promote_canary(service: Service, now: datetime) -> Service:
-    """All other tasks may follow. What became of the canary does not count any more."""
+    """Promote the canary, so that all other tasks are updated. Earlier canary failures no longer count."""
     status = UpdateStatus(state="updating", started_at=now, message=IN_PROGRESS_MESSAGE)
     return replace(service, trial=None, update_status=status)
 

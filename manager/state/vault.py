@@ -1,6 +1,6 @@
-"""Secrets at rest: what nobody may read in the log is sealed before it is proposed, and opened only where it is used.
+"""Encrypts secrets at rest. Sensitive data is sealed before it is proposed to the log, and unsealed only where it is used.
 
-The key is the cluster's, which each manager's identity holds; neither the log, nor snapshots, nor answers hold clear data.
+The cluster key is part of each manager's identity. The log, snapshots and responses never contain the plaintext.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from common.model import Cluster, Secret
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-NONCE_SIZE = 12  # bytes before the sealed data
+NONCE_SIZE = 12  # bytes that precede the ciphertext
 
 
 class Vault:
-    """Seals with AES-256-GCM, bound to the id of an object: sealed data of one does not open as another's.
+    """Encrypts with AES-256-GCM, using an object's ID as associated data so that ciphertext cannot be moved to another object.
 
-    It opens by every key that the cluster has had, as far as this manager knows them, and seals by the present one, of which `present`
-    tells the digest; empty: the first.
+    Decryption tries every cluster key that this manager knows. Encryption uses the key whose digest `present` returns, or the
+    first key if that digest is empty.
     """
 
     def __init__(
@@ -41,7 +41,7 @@ class Vault:
         self.add_keys(key, *others)
 
     def with_key_selector(self, present: Callable[[], str]) -> Vault:
-        """Another one that shares all keys with this one, also those that either learns later."""
+        """Return a vault that selects its current key with `present` and shares all keys, including future ones, with this vault."""
         return Vault(b"", present=present, known=self._keys)
 
     def add_keys(self, *keys: bytes) -> None:
@@ -65,14 +65,18 @@ class Vault:
         return nonce + self._cipher(key or self.key).encrypt(nonce, data, id.encode())
 
     def unseal(self, id: str, sealed: bytes) -> bytes:
-        """Raises Unavailable where none of this manager's keys of the cluster is the one it was sealed with."""
+        """Decrypt `sealed`. Raises Unavailable if none of this manager's cluster keys matches."""
         for key in (self.key, *self.other_keys):
             if (data := self._try_decrypt(key, id, sealed)) is not None:
                 return data
         raise Unavailable(f"what is sealed for {id} cannot be opened with this node's cluster key")
 
     def reseal(self, id: str, sealed: bytes, key: bytes) -> bytes:
-        """The same by `key`; `sealed` itself where it is so already, is empty, or does not open here: who uses that hears of it."""
+        """Re-encrypt `sealed` with `key`.
+
+        Data that is empty or already uses `key` is returned unchanged. So is data that cannot be decrypted, which fails later
+        when it is used.
+        """
         if not sealed or self._try_decrypt(key, id, sealed) is not None:
             return sealed
         try:
@@ -89,7 +93,7 @@ class Vault:
             return None
 
     def unseal_secret(self, secret: Secret) -> Secret:
-        """`secret` with its data in the clear. Raises Unavailable."""
+        """Return `secret` with its data decrypted. Raises Unavailable."""
         try:
             data = self.unseal(secret.id, secret.spec.data)
         except Unavailable:
@@ -99,11 +103,11 @@ class Vault:
         return msgspec.structs.replace(secret, spec=msgspec.structs.replace(secret.spec, data=data))
 
     def unlock_key(self, cluster: Cluster) -> str | None:
-        """The key that locks the cluster's managers, None where none does."""
+        """Return the managers' unlock key, or None if autolock is disabled."""
         return self.unseal(cluster.id, cluster.unlock_key).decode() if cluster.unlock_key else None
 
     def _cipher(self, key: bytes) -> AESGCM:
-        # Imported with the first use: a cluster at rest does without.
+        # Imported lazily, because an idle cluster does not need it.
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
         return self._ciphers.setdefault(key, AESGCM(key))

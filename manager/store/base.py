@@ -1,7 +1,7 @@
-"""The store's boundary: what loops, API and dispatcher see of the cluster's state.
+"""Defines the store's interface for the control loops, the API and the dispatcher.
 
-Truth is one store: read it by a View, change it by a transaction (a list of Changes that commits as one or fails as
-one).
+The store is the single source of truth. Read it through a `View`, and change it with a transaction: a list of changes that
+commits atomically.
 """
 
 from __future__ import annotations
@@ -64,16 +64,16 @@ T = TypeVar(
 
 
 class Put(msgspec.Struct, frozen=True, gc=False):
-    """Create or replace one object. `object.version.index` is the version that the writer saw, 0 for a new object.
+    """Creates or replaces one object. `object.version.index` is the version that the writer read, or 0 for a new object.
 
-    The commit stamps the new version and `updated_at` (`created_at` too on creation); a writer leaves them alone.
+    The commit sets the new version, `updated_at` and, on creation, `created_at`. Writers must not set them.
     """
 
     object: StoredObject
 
 
 class Delete(msgspec.Struct, frozen=True, gc=False):
-    """Remove the object, which must be at the version that `object` carries."""
+    """Deletes an object, which must still be at the version that `object` carries."""
 
     object: StoredObject
 
@@ -82,7 +82,7 @@ Change = Put | Delete
 
 
 class ObjectChange(msgspec.Struct, frozen=True, gc=False):
-    """One object's part in a commit: `before` None on creation, `after` None on removal."""
+    """Describes how a commit changed one object. `before` is None on creation, and `after` is None on deletion."""
 
     before: StoredObject | None
     after: StoredObject | None
@@ -95,14 +95,14 @@ class ObjectChange(msgspec.Struct, frozen=True, gc=False):
 
 
 class Event(msgspec.Struct, frozen=True, gc=False):
-    """One commit: all that it changed, at one revision."""
+    """Lists the changes made by one commit."""
 
     revision: int
     changes: tuple[ObjectChange, ...]
 
 
 class View(Protocol):
-    """The state at one revision. Objects are immutable; a view is consistent as long as its reader does not await."""
+    """Reads the state at one revision. Objects are immutable, and a view stays consistent until its reader awaits."""
 
     @property
     def revision(self) -> int: ...
@@ -115,64 +115,73 @@ class View(Protocol):
     def all(self, kind: type[T]) -> Iterable[T]: ...
 
     def find(self, kind: type[T], index: str, key: str) -> Sequence[T]:
-        """Objects by index, oldest first.
+        """Return the objects that have `key` in `index`, oldest first.
 
-        All but Task and the registry's: "name" (case-insensitive, but of VolumeHome). Node: "hostname", "state", "volume" (names
-        that it has), "taken" (published ports that other programs have there, "80/tcp"). Task: "service", "node", "slot", "desired"
-        and "state" (TaskState values), "phase" (indices.phase_keys). Service, Task and Node (by its guests and its own
-        attachments): "network" (network ids). Service and Task: "secret", "config" (ids that the present spec refers to). Service:
-        "depends_on" (full names in lower case), "port" (that it claims, "80/tcp"), "volume" (names that its tasks mount, "{{" for
-        templates), "web" ("shop.example.com/api"), "stack" (the name in its label), "held" (ids of secrets and configs in any spec
-        that its tasks may run or return to). Service, Network, Secret and Config: "pending_delete" ("true"). A slot is
-        f"{service_id}.{slot}", of a global service f"{service_id}.{node_id}"; a job's tasks are also found by that and
-        f".{iteration}". RegistryTag, RegistryManifest and RegistryBlob:
-        "repository". RegistryTag: "manifest". RegistryManifest: "names" (blobs and manifests) and "subject", all by
-        in_repository(). RegistryManifest and RegistryBlob: "digest" and "content". RegistryContent: "node" (wanted or a holder) and
-        "count" (of those wanted). VolumeHome: "node" (ids of those with the data, or that had or are to have it) and "short"
-        ("true": copies are missing).
+        The indices of each kind are:
+
+        * All except Task and the Registry* kinds below: "name" (case-insensitive, except for VolumeHome).
+        * Node: "hostname", "state", "volume" (names of its volumes), "taken" (published ports that other processes hold, as
+          "80/tcp").
+        * Task: "service", "node", "slot", "desired" and "state" (TaskState values), "phase" (see `phase_keys`). A slot key is
+          f"{service_id}.{slot}", or f"{service_id}.{node_id}" for a global service. Job tasks are also indexed with the suffix
+          f".{iteration}".
+        * Service, Task and Node (through attached containers and its own attachments): "network" (network IDs).
+        * Service and Task: "secret", "config" (IDs that the current spec references).
+        * Service: "depends_on" (lowercase full names), "port" (claimed ports, as "80/tcp"), "volume" (mounted names, "{{" for
+          templates), "web" ("shop.example.com/api"), "stack" (its stack label), "held" (IDs of secrets and configs in any spec
+          that its tasks may run or roll back to).
+        * Service, Network, Secret and Config: "pending_delete" ("true").
+        * RegistryTag, RegistryManifest and RegistryBlob: "repository".
+        * RegistryTag: "manifest". RegistryManifest: "names" (referenced blobs and manifests), "subject". `in_repository` builds
+          these keys.
+        * RegistryManifest and RegistryBlob: "digest", "content".
+        * RegistryContent: "node" (desired and actual holders), "count" (number of desired holders).
+        * VolumeHome: "node" (nodes that have, had or will have the data), "short" ("true" if replicas are missing).
         """
 
     def latest(self, kind: type[T], index: str, key: str) -> Iterator[T]:
-        """The same, those first that came to the key last. Nothing is done for those that nobody asks for."""
+        """Iterate lazily over the objects that have `key` in `index`, most recently indexed first."""
 
     def count(self, kind: type[T]) -> int: ...
 
     def sizes(self, kind: type[T], index: str) -> Mapping[str, int]:
-        """How many objects each key of an index has, without looking at any of them."""
+        """Return the number of objects under each key of an index, without reading the objects."""
 
     def size(self, kind: type[T], index: str, key: str) -> int:
-        """The same of one key: constant work."""
+        """Return the number of objects under one key, in constant time."""
 
 
 class Store(Protocol):
-    """What every manager holds: the whole state in memory over a durable, ordered Log."""
+    """Holds the whole cluster state in memory on every manager, backed by a durable, ordered `Log`."""
 
     def view(self) -> View: ...
 
     async def commit(self, changes: Sequence[Change], *, leading: bool = False, record: bytes = b"") -> int:
-        """Commit as one; return the new revision. `leading`: only as the leader that this manager is now (see Log). `record` is what
-        the audit trail keeps of it.
+        """Commit the changes atomically and return the new revision.
 
-        Raises VersionConflict (an object changed since it was read, or a name is taken) with nothing changed, and
-        Unavailable where no quorum answers, NoSpace where the disk is full: the changes may still commit later.
+        With `leading`, commit only within this manager's current leadership term (see `Log.propose`). `record` is added to the
+        audit trail.
+
+        Raises VersionConflict, with nothing changed, if an object was modified since it was read or a name is taken. Raises
+        Unavailable without a quorum and NoSpace if the disk is full; in both cases the changes may still commit later.
         """
 
     def watch(self) -> AsyncIterator[Event]:
-        """Events of all commits after this call, in order, each exactly once."""
+        """Stream an event for every commit after this call, in order and exactly once."""
 
     def audit_entries(self, after: int = 0) -> Sequence[AuditEntry]:
-        """The audit trail's records of commits after a revision, oldest first."""
+        """Return the audit entries of the commits after revision `after`, oldest first."""
 
     async def barrier(self) -> None:
-        """Return once the view holds everything that any manager committed before the call. Raises Unavailable."""
+        """Wait until the view includes everything that any manager committed before the call. Raises Unavailable."""
 
     def is_leader(self) -> bool: ...
 
     def term(self) -> int:
-        """A number that this leadership has alone; 0 where this manager does not lead."""
+        """Return a number unique to the current leadership term, or 0 if this manager is not the leader."""
 
     async def confirm_leadership(self) -> int:
-        """The term in which this manager surely led at some moment after the call, as a quorum says. Raises Unavailable."""
+        """Confirm with a quorum that this manager was the leader at some point after the call, and return the term. Raises Unavailable."""
 
     async def wait_for_leadership(self, wanted: bool) -> None:
-        """Return once `is_leader()` is `wanted`."""
+        """Wait until `is_leader()` equals `wanted`."""

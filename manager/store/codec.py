@@ -1,6 +1,6 @@
-"""Transactions and snapshots as MessagePack: what the log and its snapshots carry.
+"""Encodes transactions and snapshots as MessagePack for the log.
 
-Each object is encoded on its own inside its change, so that it decodes straight into its kind.
+Each object is encoded separately within its change, so that it can be decoded directly into its kind.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ class _Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
     kind: str
     id: str
     version: int
-    object: msgspec.Raw  # nil removes
+    object: msgspec.Raw  # nil for a deletion
 
 
 class _Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """An earlier release passes over the fields at the end that it does not know."""
+    """Holds one log entry. Older releases ignore trailing fields that they do not know."""
 
     at: datetime
     changes: list[_Change]
@@ -58,12 +58,12 @@ def encode_transaction(changes: Sequence[Change], at: datetime, foreign: Unknown
 
 
 def encode_move(move: StoreMove, at: datetime) -> bytes:
-    """The entry that ends a log."""
+    """Encode the migration entry that ends a log."""
     return _encode(_Entry(at, [], move))
 
 
 def decode_transaction(data: bytes) -> Transaction | StoreMove:
-    """Raises msgspec.ValidationError on bytes that are no transaction, ShoalError on one that only a later version knows."""
+    """Decode a log entry. Raises msgspec.ValidationError if it is malformed, and ShoalError if it needs a newer release."""
     entry = _decode_entry(data)
     if entry.move is not None:
         return entry.move
@@ -81,7 +81,7 @@ def encode_snapshot(
 
 
 class Snapshot(NamedTuple):
-    """All `objects` at `revision` with their bytes. `left`: where the log was left, with the index of its last entry that counts."""
+    """Holds every object at `revision` with its encoding. If the store has migrated, `left` is the final entry's index and the move."""
 
     revision: int
     objects: list[tuple[StoredObject, bytes]]

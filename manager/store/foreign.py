@@ -1,7 +1,7 @@
-"""Fields that this version does not know, of objects that a newer manager wrote: kept through this version's own writes.
+"""Preserves fields written by a newer manager when this release rewrites the object.
 
-During an upgrade managers of two versions change the same objects. What an older one decodes lacks the newer one's fields; so
-their bytes are kept beside it, and put back into what it writes. Most objects have none, and cost one comparison of bytes.
+During a rolling upgrade, managers of two releases modify the same objects. Decoding drops the fields that this release does not
+know, so they are stored separately and merged back on encoding. Most objects have none and cost only one byte comparison.
 """
 
 from __future__ import annotations
@@ -11,19 +11,19 @@ from typing import Any
 
 import msgspec
 
-ObjectKey = tuple[str, str]  # kind and id
+ObjectKey = tuple[str, str]  # kind and ID
 _encode = msgspec.msgpack.Encoder().encode
 _decode: Callable[[bytes], Any] = msgspec.msgpack.Decoder().decode
 
 
 class UnknownFields:
-    """For each object with fields beyond this version: what was received, as plain maps and lists."""
+    """Stores the received form, as plain maps and lists, of each object that has unknown fields."""
 
     def __init__(self) -> None:
-        self._received: dict[ObjectKey, tuple[Any, Any]] = {}  # all of it, and the part that this version knows
+        self._received: dict[ObjectKey, tuple[Any, Any]] = {}  # (all fields, known fields)
 
     def capture(self, key: ObjectKey, received: bytes, object: msgspec.Struct | None) -> None:
-        """`object` is what this version makes of the bytes; None where the object is gone."""
+        """Remember the unknown fields in `received`. `object` is its decoded form, or None if it was deleted."""
         self._received.pop(key, None)
         if object is None:
             return
@@ -34,21 +34,21 @@ class UnknownFields:
                 self._received[key] = everything, part
 
     def encode(self, key: ObjectKey, object: msgspec.Struct) -> bytes:
-        """The object with the fields that it came with, as far as what they were part of is there still."""
+        """Encode the object with its unknown fields restored, except for those whose parent was removed."""
         data = _encode(object)
         if (found := self._received.get(key)) is None:
             return data
         return _encode(_merge_unknown_fields(_decode(data), *found))
 
     def copy(self) -> UnknownFields:
-        """As it is now, for a snapshot that is encoded in another thread."""
+        """Return a copy for a snapshot that is encoded in another thread."""
         copied = UnknownFields()
         copied._received = dict(self._received)
         return copied
 
 
 def _has_unknown_fields(everything: Any, part: Any) -> bool:
-    """Whether there is something in `everything` that its known part has not; a default that was written out is no news."""
+    """Return whether `everything` has fields that `part` lacks, ignoring empty and zero values."""
     if isinstance(everything, dict) and isinstance(part, dict):
         return any(
             (value and key not in part) or _has_unknown_fields(value, part.get(key))
@@ -60,7 +60,7 @@ def _has_unknown_fields(everything: Any, part: Any) -> bool:
 
 
 def _merge_unknown_fields(new: Any, everything: Any, part: Any) -> Any:
-    """`new` with what `everything` has beyond `part`: what did not change comes back whole."""
+    """Return `new` plus the fields of `everything` that `part` lacks. Unchanged subtrees are restored in full."""
     if new == part:
         return everything
     if isinstance(new, dict) and isinstance(everything, dict) and isinstance(part, dict):

@@ -1,7 +1,6 @@
-"""Which keys each kind of object is found by: pure functions of one object, by name where it has one, and by those of _FURTHER.
+"""Defines the secondary indices of each stored kind, as pure functions from an object to its keys.
 
-The names of the indices are those that View.find documents. Most changes touch few indices, so each one says which fields
-its keys are made of.
+`View.find` documents the indices. Most changes affect only a few of them, so each index declares the fields that it depends on.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ KeyExtractor = Callable[[Any], Iterable[str]]
 
 
 class Index(msgspec.Struct, frozen=True):
-    """The keys of an object are the same as long as what `source` reads of it is equal."""
+    """Defines one index. `keys` is recomputed only if the value that `source` returns has changed."""
 
     source: Callable[[Any], Any]
     keys: KeyExtractor
@@ -52,13 +51,13 @@ _UNNAMED_KINDS = (Task, RegistryTag, RegistryManifest, RegistryBlob, RegistryCon
 
 
 def normalized_name(object: Any) -> str:
-    """As names are compared: those of volumes as they are, all others whatever their case."""
+    """Return the name used for comparisons: unchanged for volumes, lowercase for everything else."""
     name = object_name(object)
     return name if isinstance(object, VolumeHome) else name.lower()
 
 
 def object_name(object: Any) -> str:
-    """The object's own name as it was given; "" where it has none (tasks, unnamed nodes, the registry's)."""
+    """Return the object's name as the user wrote it, or "" for tasks, unnamed nodes and registry objects."""
     return "" if isinstance(object, _UNNAMED_KINDS) else object.spec.name
 
 
@@ -72,12 +71,12 @@ def _pending_delete_keys(object: Service | Network | Secret | Config) -> Iterabl
 
 
 def base_slot_key(task: Task) -> str:
-    """What tasks share whose data stays with them: service and slot, for global services service and node."""
+    """Return the key shared by tasks that use the same data: service and slot, or service and node for a global service."""
     return f"{task.service_id}.{task.slot or task.node_id}"
 
 
 def slot_key(task: Task) -> str:
-    """What tasks that replace one another share: their place and, of a job, the run."""
+    """Return the key shared by tasks that replace one another: `base_slot_key` plus, for a job, the iteration."""
     return f"{base_slot_key(task)}.{task.job_iteration.index}" if task.job_iteration else base_slot_key(task)
 
 
@@ -86,9 +85,12 @@ def _optional_key(key: str) -> Iterable[str]:
 
 
 def task_phases(task: Task) -> Iterable[str]:
-    """What the task is to its service: coming (also where it has ended, and what follows is not decided), starting (up, but its health
-    is not known yet), running, unhealthy, complete or failed. Also late, where an error keeps it from running or ended the one
-    before it, and again, where it runs after such a one."""
+    """Return the phases that a task counts toward in its service's status.
+
+    The main phase is "coming" (not started yet, or exited and awaiting a restart decision), "starting" (health not known yet),
+    "running", "unhealthy", "complete" or "failed". A task is also "late" if an error blocks it or ended its predecessor, or
+    "again" if it is running after such a predecessor.
+    """
     state, wish = task.status.state, task.desired_state
     wanted = wish.order <= TaskState.COMPLETE.order
     if state.terminal:
@@ -109,13 +111,13 @@ _TERMINAL_PHASES = {TaskState.COMPLETE: ("complete",), TaskState.FAILED: ("faile
 
 
 def phase_keys(task: Task) -> list[str]:
-    """With the service, and the turn that the task belongs to: its spec's version or, of a job, the iteration."""
+    """Return the task's "phase" index keys: service ID, spec version (or job iteration) and phase."""
     turn = task.job_iteration or task.spec_version
     return [f"{task.service_id}.{turn.index}.{phase}" for phase in task_phases(task)] if task.service_id else []
 
 
 def qualify_service_name(spec: ServiceSpec, name: str) -> str:
-    """Of a service that `spec` knows by its name in their stack."""
+    """Return the full name of the service called `name` in the stack of `spec`."""
     stack = spec.labels.get(STACK_LABEL)
     return f"{stack}_{name}" if stack else name
 
@@ -126,13 +128,13 @@ def _dependency_keys(service: Service) -> Iterable[str]:
 
 
 def networks_of_service(service: Service) -> Iterable[str]:
-    """Ids of the networks that the service is on, by its spec or by a virtual IP."""
+    """Return the IDs of the networks that the service uses, through its spec or a virtual IP."""
     wanted = (*service.spec.task_template.networks, *service.spec.networks)
     return dict.fromkeys((*(n.target for n in wanted), *(vip.network_id for vip in service.endpoint.virtual_ips)))
 
 
 def claimed_ports(ports: Iterable[PortConfig]) -> Iterator[PortConfig]:
-    """The ports of nodes that these take: the published ones, and those at which a node tells of its tasks."""
+    """Yield the node ports that `ports` occupy: published ports and health ports."""
     for port in ports:
         if port.published_port:
             yield port
@@ -141,7 +143,7 @@ def claimed_ports(ports: Iterable[PortConfig]) -> Iterator[PortConfig]:
 
 
 def ports_of_service(service: Service) -> Iterable[PortConfig]:
-    """What the service claims: by its endpoint, or by its spec as long as that is not allocated."""
+    """Return the ports that the service claims: those of its endpoint, or of its spec before allocation."""
     return claimed_ports(
         service.endpoint.ports or (service.spec.endpoint_spec.ports if service.spec.endpoint_spec else ())
     )
@@ -152,33 +154,33 @@ def port_key(port: PortConfig) -> str:
 
 
 def referenced_secret_ids(spec: TaskSpec | None) -> Iterable[str]:
-    """Ids of the secrets that a task of this spec reads."""
+    """Return the IDs of the secrets that the spec references."""
     if spec is None or spec.container_spec is None or not spec.container_spec.secrets:
         return ()
     return dict.fromkeys(reference.secret_id for reference in spec.container_spec.secrets)
 
 
 def referenced_config_ids(spec: TaskSpec | None) -> Iterable[str]:
-    """Ids of the configs that a task of this spec reads."""
+    """Return the IDs of the configs that the spec references."""
     if spec is None or spec.container_spec is None or not spec.container_spec.configs:
         return ()
     return dict.fromkeys(reference.config_id for reference in spec.container_spec.configs)
 
 
 def _volume_keys(service: Service) -> Iterable[str]:
-    """Names of volumes that its tasks mount; TEMPLATE for those that follow from the task."""
+    """Return the names of the volumes that the service mounts, with `TEMPLATE_KEY` standing in for templated names."""
     container = service.spec.task_template.container_spec
     sources = [mount.source for mount in (container.mounts if container else ()) if mount.type == "volume"]
     return dict.fromkeys(TEMPLATE_KEY if TEMPLATE_KEY in source else source for source in sources if source)
 
 
 def placement_node_ids(home: VolumeHome) -> Iterable[str]:
-    """Ids of nodes that have the data, had it, or are to have it."""
+    """Return the IDs of the nodes that have, had or will have the volume's data."""
     return dict.fromkeys(filter(None, (home.node_id, *home.copies, home.moving, *home.states)))
 
 
 def _retained_file_ids(service: Service) -> Iterable[str]:
-    """Ids of secrets and configs in the present template, the previous one and those that tasks may still run."""
+    """Return the IDs of the secrets and configs in the current and previous specs, and in templates that tasks may still run."""
     previous = service.previous_spec.task_template if service.previous_spec else None
     templates = (service.spec.task_template, previous, *service.past_templates.values())
     files = (
@@ -272,6 +274,6 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, Index]] = {
 
 
 def indices_of(kind: type) -> Mapping[str, Index]:
-    """A kind whose objects have names is found by them, whether or not it has further indices."""
+    """Return all indices of a kind, including "name" if its objects have names."""
     named = {} if kind in _UNNAMED_KINDS else {"name": _NAME_INDEX}
     return {**named, **_INDICES_BY_KIND.get(kind, {})}

@@ -1,4 +1,4 @@
-"""The log for unit tests and simulation: a list. It keeps its entries over several `run`s, and always leads."""
+"""Implements an in-memory log for unit tests and simulation. It keeps its entries across runs and is always the leader."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from manager.store.log import Machine, not_leader_error
 
 
 class MemoryLog:
-    """Entries are kept since the last snapshot, which is taken every `snapshot_every` entries (0: never)."""
+    """Holds the entries since the last snapshot, which is taken every `snapshot_every` entries (0 for never)."""
 
     def __init__(self, *, snapshot_every: int = 0) -> None:
         self._snapshot_every = snapshot_every

@@ -1,7 +1,7 @@
-"""Moving the cluster's state to another log: the last entry of the old one says where it went on.
+"""Defines the entry that migrates the cluster state to another log.
 
-Every replica that applies that entry has the same state, which becomes the new log's first snapshot; nothing after it takes
-effect in the old log. How a manager goes there is manager/migration/'s work.
+That entry is the last one to take effect in the old log. Every replica that applies it has the same state, which becomes the new
+log's first snapshot. manager/migration/ switches the manager over.
 """
 
 from __future__ import annotations
@@ -14,8 +14,10 @@ from common.errors import Unavailable
 
 
 class StoreMove(msgspec.Struct, frozen=True, kw_only=True):
-    """`store` and `prefix` as in the settings; `token` names this one move, `number` is larger than any revision and any
-    move before it. `members`: for Raft, the first voters and where they listen."""
+    """Describes a migration. `store` and `prefix` match the settings of the same names, and `token` identifies the migration.
+
+    `number` exceeds every earlier revision and migration number. For Raft, `members` maps the initial voters to their addresses.
+    """
 
     store: str
     prefix: str = ""
@@ -25,7 +27,7 @@ class StoreMove(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LogRetired(Unavailable):
-    """The log takes no more changes: the cluster's state moved on."""
+    """Raised when a change is rejected because the cluster state has migrated to another log."""
 
     def __init__(self, move: StoreMove) -> None:
         super().__init__(f"the cluster's state is moving to {move.store}: try again in a moment")
@@ -33,8 +35,10 @@ class LogRetired(Unavailable):
 
 
 class StoreMoved(Exception):
-    """How a log that was left ends: the state after entry `index` goes on at `move`. `encode` makes it a first snapshot,
-    and may run in another thread."""
+    """Signals that the log has ended and that the state after entry `index` continues at `move`.
+
+    `encode` produces the new log's first snapshot and may run in another thread.
+    """
 
     def __init__(self, move: StoreMove, index: int, encode: Callable[[], bytes]) -> None:
         super().__init__(f"the cluster's state moved to {move.store}")

@@ -1,7 +1,7 @@
-"""The store: tables in memory over a Log, transactions in, events out.
+"""Implements the store: in-memory tables on top of a `Log`, which accept transactions and emit events.
 
-It owns what entries mean (StateMachine) and the way from a list of Changes to a committed revision (StateStore);
-durability, order and leadership are the Log's.
+`StateMachine` interprets log entries, and `StateStore` turns a list of changes into a committed revision. The log provides
+durability, ordering and leadership.
 """
 
 from __future__ import annotations
@@ -39,16 +39,14 @@ def system_clock() -> datetime:
 
 
 class StateMachine:
-    """What the log drives: applies transactions to the tables and tells the watchers."""
+    """Applies the log's transactions to the tables and notifies the watchers."""
 
     def __init__(self) -> None:
         self.tables = Tables()
         self.watchers = Watchers()
         self.unknown_fields = UnknownFields()
         self.audit_trail = AuditTrail()
-        self.migration: tuple[int, StoreMove] | None = (
-            None  # the entry after which nothing counts, and where the state went
-        )
+        self.migration: tuple[int, StoreMove] | None = None  # the migration entry and its index
         self.migrated = asyncio.Event()
 
     def apply(self, index: int, data: bytes) -> VersionConflict | LogRetired | None:
@@ -74,7 +72,7 @@ class StateMachine:
         return self._capture(self.migration)
 
     def seed_snapshot(self) -> Callable[[], bytes]:
-        """The same as the first snapshot of the log in which the state goes on."""
+        """Capture a snapshot without the migration marker, to seed a new log."""
         return self._capture(None)
 
     def _capture(self, left: tuple[int, StoreMove] | None) -> Callable[[], bytes]:
@@ -83,7 +81,7 @@ class StateMachine:
         return lambda: encode_snapshot(revision, objects, foreign, left, trail)
 
     def restore(self, index: int, data: bytes) -> None:
-        """Watchers see the jump as one event: the difference between what was and what is now."""
+        """Load a snapshot. Watchers receive the difference from the previous state as a single event."""
         revision, received, left, trail = decode_snapshot(data)
         self.audit_trail.restore(trail)
         self.unknown_fields = UnknownFields()
@@ -111,7 +109,7 @@ def _diff_objects(tables: Tables, objects: Sequence[StoredObject]) -> tuple[Obje
 
 
 class StateStore:
-    """A Store (see base.py) over any Log."""
+    """Implements `Store` on top of any `Log`."""
 
     def __init__(
         self, log: Log, machine: StateMachine, clock: Clock, observe: LatencyObserver = lambda seconds: None
@@ -141,22 +139,21 @@ class StateStore:
         return self._machine.audit_trail.entries_after(after)
 
     def capture_snapshot(self) -> tuple[int, Callable[[], bytes]]:
-        """The present revision and what encodes the state at it, for a log of its own; that may run in another thread."""
+        """Return the current revision and a function that encodes it as the seed of a new log. The function may run in another thread."""
         return self._machine.tables.revision, self._machine.seed_snapshot()
 
     async def commit_migration(self, move: StoreMove) -> None:
-        """Commit that the state goes on elsewhere: nothing after it counts. Raises Left where it moved before."""
+        """Commit a migration entry, after which this log rejects all changes. Raises LogRetired if the store has already migrated."""
         await self._log.propose(encode_move(move, self._clock()))
 
     async def wait_for_migration(self) -> None:
-        """Wait for the log's end, for ever where it has none. Raises Moved."""
+        """Wait for a migration, possibly forever, then raise StoreMoved."""
         await self._machine.migrated.wait()
         assert self._machine.migration is not None
         index, move = self._machine.migration
         raise StoreMoved(move, index, self._machine.seed_snapshot())
 
     async def barrier(self) -> None:
-        """Return once the view holds everything that was committed before the call, on whatever manager."""
         await self._log.barrier()
 
     def is_leader(self) -> bool:
@@ -176,9 +173,9 @@ class StateStore:
 async def open_store(
     log: Log, clock: Clock = system_clock, observe: LatencyObserver = lambda seconds: None
 ) -> AsyncIterator[StateStore]:
-    """The store over `log`, its past replayed, as long as the context is open. Raises what Log.run raises.
+    """Replay `log` and yield a store on top of it. Raises the errors of `Log.run`.
 
-    `observe` is told how many seconds each commit took.
+    `observe` receives the duration of each commit in seconds.
     """
     machine = StateMachine()
     async with log.run(machine):

@@ -1,6 +1,6 @@
-"""The state in memory: one table per kind, immutable objects by id, and the ids by each index.
+"""Holds the state in memory: one table per kind, with immutable objects by ID and a map from index keys to IDs.
 
-Every operation is constant work per object and key. Transactions, versions and events belong to transaction.py.
+Every operation takes constant time per object and key. manager/store/transaction.py handles versions and events.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from typing import Any
 from manager.store.base import KINDS, StoredObject
 from manager.store.indices import Index, indices_of, normalized_name
 
-Bucket = str | dict[str, None]  # one id, as most keys have, or ids in order of arrival
+Bucket = str | dict[str, None]  # a single ID (the common case), or IDs in insertion order
 Buckets = dict[str, Bucket]  # by key
 
 
 class Table:
-    """Objects of one kind."""
+    """Stores and indexes the objects of one kind."""
 
     def __init__(self, indices: Mapping[str, Index]) -> None:
         self.objects: dict[str, Any] = {}
@@ -24,7 +24,7 @@ class Table:
         self._indices = [(index.source, index.keys, self._buckets[name]) for name, index in indices.items()]
 
     def find(self, index: str, key: str) -> list[Any]:
-        """Objects under `key`; raises KeyError for an index that this kind does not have."""
+        """Return the objects under `key`. Raises KeyError if this kind has no such index."""
         key = key.lower() if index in ("name", "hostname") else key
         return [self.objects[id] for id in _bucket_ids(self._buckets[index], key)]
 
@@ -32,7 +32,7 @@ class Table:
         return (self.objects[id] for id in reversed(_bucket_ids(self._buckets[index], key)))
 
     def sizes(self, index: str) -> dict[str, int]:
-        """How many objects each key of the index has."""
+        """Return the number of objects under each key of the index."""
         return {key: 1 if isinstance(ids, str) else len(ids) for key, ids in self._buckets[index].items()}
 
     def size(self, index: str, key: str) -> int:
@@ -40,7 +40,7 @@ class Table:
         return 1 if isinstance(ids, str) else len(ids)
 
     def set(self, before: Any | None, after: Any | None) -> None:
-        """Replace `before` by `after`; None stands for absence."""
+        """Replace `before` with `after`. None means that the object does not exist."""
         if after is None:
             self._remove(before)
         elif before is None:
@@ -49,7 +49,7 @@ class Table:
             self._replace(before, after)
 
     def is_name_taken(self, object: Any) -> bool:
-        """True where an object of another id has this object's name."""
+        """Return whether an object with a different ID has the same name."""
         name = normalized_name(object)
         return bool(name) and any(id != object.id for id in _bucket_ids(self._buckets["name"], name))
 
@@ -103,7 +103,7 @@ def _remove_from_bucket(buckets: Buckets, key: str, id: str) -> None:
 
 
 class Tables:
-    """All tables at one revision."""
+    """Holds the tables of all kinds at one revision."""
 
     def __init__(self) -> None:
         self.revision = 0

@@ -1,8 +1,8 @@
-"""The audit trail: who changed what, as records beside the state, in the order of the log.
+"""Stores the audit trail: records of which user changed what, in log order.
 
-A record is part of the entry that it is about, so both commit or neither does. It is no object: nothing finds it by a key, nothing but its
-age and the space of all ends it, and a manager of an earlier release, which knows none, passes over it. Where space is short, the oldest
-record of who takes the most of it goes: nobody can push out what others did.
+A record is part of the log entry that it describes, so the two commit atomically. Records are not stored objects: they have no
+index, they expire only by age or total size, and older releases ignore them. At the size limit, the oldest record of the user
+with the largest share is evicted, so one user cannot flush out the records of others.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ import msgspec
 
 from common import limits
 
-ENTRY_OVERHEAD = 200  # bytes of memory that a record takes beside its own
-MAX_EXPIRED_PER_COMMIT = 10  # records that one entry may end because of their age: a clock that jumps costs no more
+ENTRY_OVERHEAD = 200  # bytes of memory per record, on top of its payload
+MAX_EXPIRED_PER_COMMIT = 10  # limits the loss if the clock jumps forward
 
 
 class AuditEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What `record` says is not the store's business. `revision` and `at` are those of the commit."""
+    """Holds an opaque audit `record` with the revision and time of its commit."""
 
     revision: int
     at: datetime
@@ -29,7 +29,7 @@ class AuditEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class _CallerKey(msgspec.Struct, frozen=True, array_like=True):
-    """How each record begins."""
+    """Decodes the leading fields of a record, which identify the caller."""
 
     user: str = ""
     role: str = ""
@@ -39,7 +39,7 @@ _decode = msgspec.msgpack.Decoder(_CallerKey).decode
 
 
 class _CallerUsage:
-    """The records of one asker, by their revisions; `size` in bytes."""
+    """Tracks the revisions and the total size in bytes of one caller's records."""
 
     def __init__(self) -> None:
         self.revisions: deque[int] = deque()
@@ -47,7 +47,7 @@ class _CallerUsage:
 
 
 class AuditTrail:
-    """The newest records, as many as the limits let stay."""
+    """Retains the newest audit entries within the configured size and age limits."""
 
     def __init__(self) -> None:
         self._entries: OrderedDict[int, AuditEntry] = OrderedDict()
@@ -72,14 +72,14 @@ class AuditTrail:
             self._drop(oldest)
 
     def entries_after(self, revision: int) -> Sequence[AuditEntry]:
-        """Those of later commits, oldest first: no more work than there are."""
+        """Return the entries after `revision`, oldest first, in time proportional to their number."""
         return [*takewhile(lambda kept: kept.revision > revision, reversed(self._entries.values()))][::-1]
 
     def all(self) -> tuple[AuditEntry, ...]:
         return tuple(self._entries.values())
 
     def restore(self, received: Iterable[AuditEntry]) -> None:
-        """What was known before stays: a manager of an earlier release gives none along with its state."""
+        """Load entries from a snapshot. Older local entries are retained, because snapshots from earlier releases contain none."""
         newer = [*received]
         older = [kept for kept in self._entries.values() if not newer or kept.revision < newer[0].revision]
         self._entries.clear()
@@ -89,7 +89,7 @@ class AuditTrail:
             self.add(kept)
 
     def _drop(self, oldest: AuditEntry) -> None:
-        """The oldest record of its asker."""
+        """Remove an entry, which must be the oldest one of its caller."""
         del self._entries[oldest.revision]
         self._usage_by_caller[_caller_key(oldest)].revisions.popleft()
         self._adjust_size(oldest, -1)

@@ -1,6 +1,6 @@
-"""How a transaction meets the state: version and name checks in log order, all of its changes or none.
+"""Applies a transaction atomically to the tables, checking versions and name uniqueness in log order.
 
-Pure and deterministic, so that every replica decides alike. Encoding belongs to codec.py.
+Execution is deterministic, so every replica reaches the same result.
 """
 
 from __future__ import annotations
@@ -19,8 +19,10 @@ from manager.store.tables import Tables
 
 
 class Edit(msgspec.Struct, frozen=True, gc=False):
-    """One change as it stands in the log: `object` None removes; `version` is what the writer saw, 0 for a new one. `received`
-    are the object's bytes."""
+    """Holds one decoded change. `object` is None for a deletion, and `received` is its original encoding.
+
+    `version` is the version that the writer read, or 0 for a new object.
+    """
 
     kind: type
     id: str
@@ -30,7 +32,10 @@ class Edit(msgspec.Struct, frozen=True, gc=False):
 
 
 class Transaction(msgspec.Struct, frozen=True, gc=False):
-    """`at` is the proposer's clock: it becomes created_at and updated_at on every replica. `record`: for the audit trail, b"" for none."""
+    """Holds one decoded log entry. `record` is the audit record, or b"" if there is none.
+
+    `at` is the proposer's time, which every replica uses for `created_at` and `updated_at`.
+    """
 
     at: datetime
     edits: tuple[Edit, ...]
@@ -38,7 +43,7 @@ class Transaction(msgspec.Struct, frozen=True, gc=False):
 
 
 def apply_transaction(tables: Tables, index: int, transaction: Transaction) -> Event:
-    """Change `tables` and return what was changed, at revision `index`; raises VersionConflict with nothing changed."""
+    """Apply the transaction at revision `index` and return its event. Raises VersionConflict with nothing changed."""
     done: list[ObjectChange] = []
     version = Version(index=index)
     try:
@@ -65,7 +70,7 @@ def _apply_edit(tables: Tables, version: Version, at: datetime, edit: Edit) -> O
 
 
 def _check_version(before: StoredObject | None, edit: Edit) -> None:
-    there = before is not None or edit.object is not None  # a removal needs something to remove
+    there = before is not None or edit.object is not None  # a deletion requires an existing object
     if there and edit.version == (before.version.index if before is not None else 0):
         return
     kind = edit.kind.__name__.lower()
@@ -82,7 +87,7 @@ def _name_conflict(object: StoredObject) -> VersionConflict:
 
 
 def _stamp(object: StoredObject, before: StoredObject | None, version: Version, at: datetime) -> StoredObject:
-    """The object as it is kept. Texts that very many tasks share are kept once."""
+    """Set the object's version and timestamps, and intern the strings that many tasks share."""
     stamps = {"version": version, "created_at": at if before is None else before.created_at, "updated_at": at}
     if isinstance(object, Task):
         return replace(object, service_id=intern(object.service_id), node_id=intern(object.node_id), **stamps)

@@ -1,4 +1,4 @@
-"""Reading the state: a window on the live tables, consistent as long as its reader does not await."""
+"""Implements `View` directly on the live tables. A view stays consistent until its reader awaits."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from manager.store.tables import Tables
 
 
 class LiveView:
-    """A View over `tables`; `now` is the clock at the moment the view was taken."""
+    """Reads from `tables`. `now` is the time at which the view was created."""
 
     def __init__(self, tables: Tables, now: datetime) -> None:
         self._tables = tables

@@ -1,4 +1,4 @@
-"""The event stream of a store: every watcher sees each commit after its start exactly once, in order."""
+"""Streams store events. Each watcher receives every commit after its creation exactly once, in order."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from weakref import WeakSet
 from common.errors import Unavailable
 from manager.store.base import Event
 
-MAX_BACKLOG = 100_000  # events that a watcher may lag behind before it is cut off
+MAX_BACKLOG = 100_000  # events; a watcher that lags further is disconnected
 
 
 class Watch:
-    """One watcher's stream. It registers when it is made, and goes when nobody holds it any more."""
+    """Queues the events of one watcher. It is unsubscribed when the last reference to it is dropped."""
 
     def __init__(self, backlog: int = MAX_BACKLOG) -> None:
         self._events: deque[Event] = deque()
@@ -33,7 +33,7 @@ class Watch:
         return self
 
     async def __anext__(self) -> Event:
-        """The next event; raises Unavailable once this watcher fell too far behind: it has to read the state anew."""
+        """Return the next event. Raises Unavailable if the watcher fell too far behind and must reread the state."""
         while not self._events:
             if self._overflowed:
                 raise Unavailable(f"a watcher fell more than {self._backlog} changes behind and was cut off")
@@ -43,7 +43,7 @@ class Watch:
 
 
 class Watchers:
-    """Fan-out to all living watchers; publishing never waits."""
+    """Fans events out to all live watchers without blocking."""
 
     def __init__(self) -> None:
         self._watches: WeakSet[Watch] = WeakSet()

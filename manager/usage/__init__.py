@@ -1,1 +1,4 @@
-"""What services and nodes used in the last days, as the nodes told this manager."""
+"""Records a week of resource usage for services and nodes.
+
+Each manager stores the reports of the nodes connected to it in local files, outside the replicated store.
+"""

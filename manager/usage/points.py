@@ -1,4 +1,4 @@
-"""Usage as points in time: sums of what nodes said, in steps of some length. Pure functions."""
+"""Provides pure functions that aggregate the nodes' usage reports into time series."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ import msgspec
 from common.wire import UsageSample
 
 SAMPLE_INTERVAL, HOUR, DAY = 300, 3600, 86400  # seconds
-RETENTION_DAYS = 7  # days
+RETENTION_DAYS = 7
 
 
 class UsagePoint(msgspec.Struct, array_like=True):
-    """By the ids of services and nodes: as wire.Usage has it, on average over `seconds` from `at`."""
+    """Holds the average usage over `seconds` starting at `at`, by service ID and node ID. The values are `wire.Used` tuples."""
 
     at: int
     seconds: int = SAMPLE_INTERVAL
@@ -22,7 +22,7 @@ class UsagePoint(msgspec.Struct, array_like=True):
 
 
 def resample_points(points: Iterable[UsagePoint], step: int) -> list[UsagePoint]:
-    """In steps of so many seconds, the oldest first. What was not there for a part of a step used nothing then."""
+    """Aggregate points into steps of `step` seconds, oldest first. Missing data within a step counts as zero usage."""
     found: dict[int, UsagePoint] = {}
     for point in points:
         at = point.at // step * step
@@ -31,9 +31,9 @@ def resample_points(points: Iterable[UsagePoint], step: int) -> list[UsagePoint]
 
 
 def accumulate_point(into: UsagePoint, point: UsagePoint, share: float = 1.0) -> None:
-    """Add this share of a point to another one."""
+    """Add `point`, weighted by `share`, to `into`."""
     for sums, more in ((into.services, point.services), (into.nodes, point.nodes)):
-        if not sums and share == 1.0:  # as most are, and there may be a thousand services
+        if not sums and share == 1.0:  # fast path, since there can be a thousand services
             sums.update(more)
             continue
         for id, (cpu, memory, third) in more.items():
@@ -42,14 +42,14 @@ def accumulate_point(into: UsagePoint, point: UsagePoint, share: float = 1.0) ->
 
 
 def filter_point(point: UsagePoint, services: frozenset[str] | None) -> UsagePoint:
-    """None for all, and the nodes."""
+    """Restrict the point to `services` and drop its node data. None returns it unchanged."""
     if services is None:
         return point
     return UsagePoint(point.at, point.seconds, {id: used for id, used in point.services.items() if id in services}, {})
 
 
 def rescale_partial_step(points: list[UsagePoint], now: float) -> list[UsagePoint]:
-    """The last step is not over: it is the average of what there was of it."""
+    """Rescale the last step, if it is still in progress, to the average over its elapsed part."""
     if not points:
         return []
     last = points[-1]

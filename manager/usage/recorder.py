@@ -1,6 +1,6 @@
-"""Keeps what nodes said of their use for a week: one file a day, a line every 5 minutes, and only the newest lines in memory.
+"""Stores a week of usage reports, in one file per day with one line per 5 minutes. Only the newest points stay in memory.
 
-Days before yesterday have a line an hour. A crash loses what was not written yet; a line that was cut is passed over.
+Days before yesterday are downsampled to one line per hour. A crash loses unwritten points, and truncated lines are skipped.
 """
 
 from __future__ import annotations
@@ -32,16 +32,16 @@ _decode = msgspec.json.Decoder(UsagePoint).decode
 
 
 class UsageRecorder:
-    """`run()` for as long as the manager runs. Without a folder all is forgotten at its end."""
+    """Buffers usage reports, which `run` periodically writes to `folder`. Without a directory, nothing is persisted."""
 
     def __init__(self, folder: Path | None = None, clock: Callable[[], float] = time.time) -> None:
         self._folder = folder
         self._clock = clock
-        self._unwritten: dict[int, UsagePoint] = {}  # not written yet, by `at`
-        self._reporters: dict[int, set[str]] = {}  # nodes, by `at`
+        self._unwritten: dict[int, UsagePoint] = {}  # by `at`
+        self._reporters: dict[int, set[str]] = {}  # node IDs by `at`
 
     def add_report(self, node_id: str, told: wire.Usage) -> None:
-        """A node counts once at a time."""
+        """Add a node's report, ignoring duplicates for the same interval and timestamps that are more than a day off."""
         heard = self._reporters.setdefault(told.at, set())
         if node_id in heard or abs(self._clock() - told.at) > DAY:
             return
@@ -52,7 +52,7 @@ class UsageRecorder:
         )
 
     async def load_reporters(self) -> None:
-        """Know who was heard before this manager's start."""
+        """Load which nodes reported shortly before this manager started, so that they are not counted twice."""
         for point in await self.read(int(self._clock()) - 2 * SAMPLE_INTERVAL, SAMPLE_INTERVAL):
             self._reporters.setdefault(point.at, set()).update(point.nodes)
 
@@ -66,7 +66,7 @@ class UsageRecorder:
             self._write(self._take_unwritten(int(self._clock()) + DAY))
 
     async def read(self, since: int, step: int, services: frozenset[str] | None = None) -> list[UsagePoint]:
-        """All that ended after `since`, of these services or of everything."""
+        """Return the points that end after `since`, in steps of `step` seconds. `services` filters them unless it is None."""
         waiting = [*self._unwritten.values()]
         return await asyncio.to_thread(self._read, since, step, services, waiting)
 
@@ -83,7 +83,10 @@ class UsageRecorder:
         return resample_points((filter_point(point, services) for point in found), step)
 
     def _take_unwritten(self, until: int) -> list[UsagePoint]:
-        """Those that began before `until` are written; nodes that were away tell the last hour later."""
+        """Remove and return the points that start before `until`.
+
+        Reporters are tracked longer, since a reconnecting node resends an hour.
+        """
         taken = [self._unwritten.pop(at) for at in sorted(self._unwritten) if at < until]
         self._reporters = {at: nodes for at, nodes in self._reporters.items() if at > self._clock() - DAY}
         return taken
@@ -103,7 +106,7 @@ class UsageRecorder:
             log.warning("what services use could not be written", reason=str(error))
 
     def _compact_files(self, today: int) -> None:
-        """Once a day."""
+        """Delete expired files and downsample older ones. Runs once a day."""
         for day in self._stored_days():
             if day <= today - RETENTION_DAYS:
                 self._day_file(day).unlink()
@@ -122,8 +125,8 @@ class UsageRecorder:
 
 
 def _read_points(file: Path, since: int = 0) -> Iterator[UsagePoint]:
-    """Those that may have ended later than that: the others are not read whole."""
-    with suppress(FileNotFoundError), open(file, "rb") as lines:  # it may go meanwhile
+    """Yield the points that may end after `since`, skipping the other lines without decoding them."""
+    with suppress(FileNotFoundError), open(file, "rb") as lines:  # the file may be deleted concurrently
         for line in lines:
             begin = line[1:].partition(b",")[0]
             if begin.isdigit() and int(begin) + HOUR > since:

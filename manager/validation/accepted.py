@@ -1,4 +1,4 @@
-"""A service as it is once a request for it is accepted: checked, with what it refers to by id, under the version that its tasks need."""
+"""Admits service creates and updates: validates the spec, resolves its references to IDs, and assigns the spec version."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from manager.validation.web import check_routes_available
 
 
 def admit_new_service(view: View, id: str, given: ServiceSpec) -> Service:
-    """A new service. Raises InvalidArgument, NotFound, Conflict."""
+    """Validate a spec and return the new service. Raises InvalidArgument, NotFound, Conflict."""
     spec = _validate_spec(view, given)
     check_stack_prefix(view, Service, spec.name)
     if view.find(Service, "name", spec.name.lower()):
@@ -46,7 +46,7 @@ def admit_new_service(view: View, id: str, given: ServiceSpec) -> Service:
 
 
 def admit_service_update(view: View, service: Service, given: ServiceSpec) -> Service:
-    """`service` with another spec. Raises InvalidArgument, NotFound."""
+    """Validate a spec and return `service` updated to it. Raises InvalidArgument, NotFound."""
     spec = _validate_spec(view, given, service.id)
     if spec.name != service.spec.name:
         raise Unsupported("renaming services is not supported")
@@ -58,7 +58,7 @@ def admit_service_update(view: View, service: Service, given: ServiceSpec) -> Se
 
 
 def _supports_in_place_update(view: View, service: Service) -> bool:
-    """Whether all nodes with its tasks, and the managers that tell them, are of a release that renews files of running tasks."""
+    """Return whether all managers and all nodes that run the service can update the secrets and configs of running tasks."""
     if is_job(service):
         return False
     at = {task.node_id for task in view.find(Task, "service", service.id) if should_run(task) and task.node_id}
@@ -67,7 +67,7 @@ def _supports_in_place_update(view: View, service: Service) -> bool:
 
 
 def advance_job_iteration(view: View, before: Service, after: Service) -> Service:
-    """A job runs again with every update, unless it has a schedule."""
+    """Start a job's next iteration after an update. A scheduled job is rescheduled instead."""
     if not is_job(after):
         return after
     if after.spec.schedule:
@@ -106,13 +106,16 @@ def _validate_spec(view: View, spec: ServiceSpec, service_id: str = "") -> Servi
 
 
 def _start_first_conflict(view: View, spec: ServiceSpec) -> str:
-    """The volume for which start-first cannot be. A service from before its volumes had homes keeps its spec, and is updated stop-first."""
+    """Return the volume that two tasks would write to concurrently under start-first, or "".
+
+    A service that predates its volumes' placement records keeps its spec and is updated stop-first.
+    """
     orders = [config.order for config in (spec.update_config, spec.rollback_config) if config]
     return single_writer_volume(view, Service(id="", spec=spec)) if "start-first" in orders else ""
 
 
 def check_service_limits(view: View, spec: ServiceSpec, service_id: str = "") -> None:
-    """Raises InvalidArgument. `service_id`: the service that is being updated; what it has already is not refused."""
+    """Raise InvalidArgument if the spec exceeds a cluster limit. Service `service_id` may keep its current task and volume counts."""
     job = spec.mode.replicated_job
     completions = (job.total_completions or 0) if job else 0
     limits.check_limit("completions", completions, f"job {spec.name} is to complete {completions} tasks")

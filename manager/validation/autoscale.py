@@ -1,4 +1,4 @@
-"""Rules by which the number of a service's tasks follows the load."""
+"""Validates autoscaling rules."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from common.webaddresses import explicit_routes
 from manager.state.scale import is_per_task_metric, utilization_baseline
 from manager.state.slots import desired_replicas
 
-MAX_TARGET_PERCENT = 10_000  # percent
+MAX_TARGET_PERCENT = 10_000
 
 
 def check_autoscale(spec: ServiceSpec) -> None:
-    """Raises InvalidArgument."""
+    """Raise InvalidArgument if the service's autoscaling rule is invalid."""
     rule, mode = spec.autoscale, spec.mode
     if rule is None:
         return
@@ -69,7 +69,7 @@ def _check_custom_metric(spec: ServiceSpec, rule: Autoscale) -> None:
 
 
 def _metric_host(rule: Autoscale) -> str:
-    """That of the rule's address. Raises InvalidArgument."""
+    """Validate the rule's URL and metric selector, and return the URL's host. Raises InvalidArgument."""
     try:
         url = urlsplit(rule.url)
         valid = url.scheme == "http" and url.username is None and url.port != 0
@@ -83,7 +83,10 @@ def _metric_host(rule: Autoscale) -> str:
 
 
 def check_manual_scaling(service: Service, given: ServiceSpec, seen: int) -> None:
-    """Raises Conflict where a client that knows the present number, having seen this version, asks for another one."""
+    """Raise Conflict if a client changes the replica count of an autoscaled service.
+
+    A client whose version `seen` predates the last scaling is only echoing a stale count, so it is not rejected.
+    """
     rule = service.spec.autoscale
     if (
         rule

@@ -1,6 +1,6 @@
-"""What users with the role deploy may change: objects of their stacks, that reach nothing of the nodes and of other stacks.
+"""Confines users with the deploy role to objects of their own stacks, with no access to the hosts or to other stacks.
 
-It looks at the changes of a transaction, so it holds whatever request makes them: a new service, an update, a rollback, a stack.
+The checks inspect a transaction's changes, so they apply to every kind of request: create, update, rollback or stack deploy.
 """
 
 from __future__ import annotations
@@ -44,10 +44,10 @@ from manager.state.slots import current_iteration
 from manager.store.base import Change, Put, StoredObject, View
 from manager.store.indices import object_name, referenced_config_ids, referenced_secret_ids
 
-ALLOWED_LOG_DRIVERS = ("", "json-file", "local", "journald", "none")  # drivers that keep the output on the node
+ALLOWED_LOG_DRIVERS = ("", "json-file", "local", "journald", "none")  # these keep logs on the node
 _LOG_SIZE_OPTIONS = re.compile(r"(cache-)?(max-size|max-file|compress|disabled)|mode|max-buffer-size")
 _LOG_METADATA_OPTIONS = ("tag", "labels", "labels-regex", "env", "env-regex")
-# Fields of a container that reach beyond it, with what they may be all the same.
+# Container fields that can weaken isolation, and their allowed values.
 ALLOWED_CONTAINER_VALUES = {
     "privileged": (False,),
     "devices": ([],),
@@ -70,7 +70,7 @@ _ALLOWED_SECURITY_OPTIONS = ("no-new-privileges", "no-new-privileges:true", "no-
 
 
 def authorize_changes(view: View, changes: Iterable[Change], asker: Caller) -> None:
-    """Raises Forbidden. `view` is the state that the changes are for."""
+    """Raise Forbidden if the caller is not allowed to make these changes to the state in `view`."""
     if asker.role != DEPLOY:
         return
     made = [*changes]
@@ -87,8 +87,10 @@ def authorize_changes(view: View, changes: Iterable[Change], asker: Caller) -> N
 
 
 def check_stack_prefix(view: View, kind: type[Any], name: str) -> None:
-    """All that a user of stacks creates is called STACK_NAME: so he can neither take a name from others, nor find out that they have it.
-    Raises Forbidden."""
+    """Raise Forbidden unless a deploy user's new object is named STACK_NAME, after one of the user's stacks.
+
+    This prevents users from taking other stacks' names or probing whether they exist.
+    """
     asker = caller.current()
     if caller_owns_name(view, asker, name):
         return
@@ -98,7 +100,7 @@ def check_stack_prefix(view: View, kind: type[Any], name: str) -> None:
 
 
 def confine_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
-    """A user's `spec`, marked as such. Compose files give each service an alias of its key: on a network of all stacks it is left out."""
+    """Mark a deploy user's spec as confined, and drop the service's default compose alias on networks that all stacks share."""
     template, key = spec.task_template, spec.name.removeprefix(f"{spec.labels.get(STACK_LABEL, '')}_")
     shared = {network.id for network in view.all(Network) if is_shared(network)}
     networks = [
@@ -112,13 +114,13 @@ def confine_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
 
 
 def check_stack_access(name: str, asker: Caller) -> None:
-    """Raises Forbidden where a stack is not the asker's."""
+    """Raise Forbidden if the caller is a deploy user without access to the stack."""
     if asker.role == DEPLOY and name not in asker.stacks:
         raise Forbidden(f"stack {name} is not yours: user {asker.name} {_describe_role(asker)}", ("stack", name))
 
 
 def confinement_violation(view: View, template: TaskSpec | None, asker: Caller) -> str:
-    """What tasks of a stack of the asker's have that he could not give them; "" where that is nothing."""
+    """Describe the first setting in `template` that the caller is not allowed to use, or return ""."""
     if asker.role != DEPLOY or template is None:
         return ""
     return next(_ConfinementPolicy(view, {}, asker).template_violations(template), "")
@@ -132,17 +134,17 @@ class _ConfinementPolicy:
         self._owners = StackOwnership(view, asker.stacks)
 
     def check_owner(self, object: StoredObject) -> None:
-        """Raises Forbidden where the object is of no stack of the asker's."""
+        """Raise Forbidden unless the object belongs to one of the caller's stacks."""
         if isinstance(object, RegistryContent):
-            return  # what its bytes are for is said by the others
+            return  # ownership is checked on the records that reference the content
         stack = self._owners.owner_of(object)
         if isinstance(object, Task) and not stack:
-            return  # its service has gone
+            return  # its service was deleted
         if stack not in self._caller.stacks:
             raise self._forbidden_error(object, f"belongs to stack {stack}" if stack else "belongs to no stack")
 
     def check_change(self, before: StoredObject | None, after: StoredObject) -> None:
-        """Raises Forbidden where an object of the asker's would reach beyond his stacks."""
+        """Raise Forbidden if the changed object would have access outside the caller's stacks."""
         match after:
             case Service():
                 known = explicit_routes(before.spec) if isinstance(before, Service) else ()
@@ -153,7 +155,7 @@ class _ConfinementPolicy:
                     self._check_container_access(before, after)
                 template = after.spec.task_template
                 if isinstance(before, Service) and before.spec.task_template == template:
-                    return  # who may not make such tasks may still say how many there are
+                    return  # the user may scale a service even if its template is privileged
                 for reason in self.template_violations(template):
                     raise self._forbidden_error(after, reason)
             case Network() if after.spec.ingress or VNI_OPTION in after.spec.options:
@@ -177,7 +179,7 @@ class _ConfinementPolicy:
                 raise self._forbidden_error(after, f"{reason}, so only an admin can set its autoscale url or metric")
 
     def _route_violation(self, address: WebRoute) -> str:
-        """What an admin has to allow: whoever has an address gets what people send there."""
+        """Return why the route needs an admin's permission, or "". The owner of a route receives all traffic sent to it."""
         if address.raw:
             return "may not have lines of the proxy's own configuration in its web addresses"
         if address.login:
@@ -226,7 +228,7 @@ class _ConfinementPolicy:
             )
 
     def _alias_violations(self, attachment: NetworkAttachmentConfig) -> Iterator[str]:
-        """On a network of all stacks they would lead others' clients here."""
+        """Reject foreign aliases on a shared network, where they could capture other stacks' traffic."""
         network = self._view.get(Network, attachment.target)
         if network is not None and is_shared(network):
             for name in attachment.aliases:
@@ -238,7 +240,7 @@ class _ConfinementPolicy:
             yield f"may not use volume {name}: those of a stack are called STACK_NAME"
 
     def _image_violations(self, name: str) -> Iterator[str]:
-        """Nodes pull from the cluster's registry on their loopback, which asks for no account."""
+        """Reject other stacks' images. Nodes pull from the cluster registry over loopback, which requires no credentials."""
         with suppress(InvalidArgument):
             image = parse_reference(name)
             stack = self._owners.owner_of_repository(image.path) if _LOOPBACK_REGISTRY.match(image.domain) else ""
@@ -279,7 +281,7 @@ def _weakens_security(given: Privileges) -> bool:
 
 
 def _log_driver_violations(driver: Driver) -> Iterator[str]:
-    """Without a name it is the node's own, which may send lines to where programs of the machine write, too."""
+    """Check a log driver. An empty name selects the node's default, which may write to logs shared with host processes."""
     if driver.name not in ALLOWED_LOG_DRIVERS:
         yield f"may not send its output elsewhere by the log driver {driver.name}"
     free = _LOG_METADATA_OPTIONS if driver.name in ("json-file", "local") else ()

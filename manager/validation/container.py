@@ -1,4 +1,4 @@
-"""A service's ContainerSpec: image, mounts, health check, file references. Limits of one host are its worker's to judge."""
+"""Validates a service's ContainerSpec. Host-specific limits are checked by the worker."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def _check_image(image: str) -> None:
 
 
 def check_file_targets(kind: str, references: Iterable[tuple[str, str, FileTarget | None]]) -> None:
-    """References to secrets or configs are complete, and no two of them want the same file."""
+    """Check that secret or config references are complete and have distinct target files."""
     taken: dict[str, str] = {}
     for name, id, file in references:
         if not name or not id:
@@ -118,7 +118,7 @@ def _check_mount(mount: Mount) -> None:
 
 
 def _check_volume_labels(mount: Mount) -> None:
-    """What is wanted of the volume's data, by labels."""
+    """Check the volume labels that configure replication and backups."""
     labels = mount.volume_options.labels if mount.volume_options else {}
     try:
         parse_placement_spec(mount.source, labels)
@@ -146,7 +146,7 @@ def _check_health(health: HealthConfig) -> None:
 
 
 def _check_extensions(spec: ContainerSpec) -> None:
-    """What it has beyond Docker's services. Devices and runtimes are each node's own: its worker judges them."""
+    """Check Shoal's extensions to Docker's ContainerSpec. The worker checks that devices and runtimes exist on its node."""
     for fault in _extension_errors(spec):
         raise InvalidArgument(f"ContainerSpec: {fault}")
     check_single_line("domain name", spec.domainname)
@@ -171,7 +171,7 @@ def _extension_errors(spec: ContainerSpec) -> Iterator[str]:
 
 
 def _namespace_errors(spec: ContainerSpec) -> Iterator[str]:
-    """Those of another container are its node's alone: a service cannot name them."""
+    """Yield invalid namespace modes. A service cannot join another container's namespace, which exists on one node only."""
     for name, mode, known in (
         ("IPC", spec.ipc_mode, ("none", "private", "shareable", "host")),
         ("PID", spec.pid_mode, ("private", "host")),

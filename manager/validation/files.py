@@ -1,4 +1,4 @@
-"""What types cannot say of a secret's or config's spec."""
+"""Validates secret and config specs."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from manager.validation.names import check_file_name, check_labels
 
 
 def check_secret(spec: SecretSpec) -> None:
-    """`spec.data` in the clear. Raises InvalidArgument."""
+    """Validate a secret whose `spec.data` is still plaintext. Raises InvalidArgument."""
     if spec.driver is not None:
         raise Unsupported(f"secret driver {spec.driver.name!r} is not supported: give the secret's data")
     _check_file_spec("secret", spec, MAX_SECRET)
 
 
 def check_config(spec: ConfigSpec) -> None:
-    """Raises InvalidArgument."""
+    """Validate a config. Raises InvalidArgument."""
     _check_file_spec("config", spec, MAX_CONFIG)
 
 

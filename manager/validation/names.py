@@ -1,4 +1,4 @@
-"""Names of the cluster's objects, with Swarm's rules and sentences."""
+"""Validates object names and labels, with Swarm's rules and error messages."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def check_service_name(name: str) -> None:
 
 
 def check_file_name(kind: str, name: str) -> None:
-    """Names of secrets and configs."""
+    """Validate the name of a secret or config."""
     if len(name) > 64 or not _FILE_NAME_PATTERN.fullmatch(name):
         raise InvalidArgument(
             f"invalid {kind} name {name!r}: only 64 [a-zA-Z0-9-_.] characters allowed, "

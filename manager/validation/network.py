@@ -1,4 +1,4 @@
-"""An overlay network's spec: names, subnets, options."""
+"""Validates an overlay network's name, subnets and options."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ SUPPORTED_OPTIONS = (VNI_OPTION, MTU_OPTION, MTU_OPTION_ALIAS, ENCRYPTED)
 
 
 def check_network(view: View, spec: NetworkSpec) -> None:
-    """Raises InvalidArgument, Conflict (a subnet overlaps, a VXLAN id is taken), Forbidden (a second ingress network)."""
+    """Validate a new network.
+
+    Raises InvalidArgument, Conflict (overlapping subnet or duplicate VXLAN ID), Forbidden (second ingress network).
+    """
     check_name("network", spec.name)
     check_labels(spec.labels)
     if spec.driver != "overlay":
@@ -76,7 +79,7 @@ def _check_vni(view: View, options: dict[str, str]) -> None:
 
 
 def _check_wireguard_ports(view: View) -> None:
-    """What is encrypted needs a port of its own on each node, which nobody needs as long as no network is."""
+    """Check that no service publishes a node's WireGuard port, which is reserved only while an encrypted network exists."""
     taken = {(p.protocol, p.published_port): service for service, p in all_published_ports(view, "")}
     for protocol, number, what in reserved_ports(view, encrypts=True):
         if service := taken.get((protocol, number)):

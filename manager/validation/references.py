@@ -1,4 +1,4 @@
-"""What a service's spec refers to: networks by name or id, secrets, configs, published ports of others."""
+"""Resolves and validates a service's references to networks, secrets and configs, and checks its published ports."""
 
 from __future__ import annotations
 
@@ -41,8 +41,11 @@ FileT = TypeVar("FileT", Secret, Config)
 
 
 def normalize_service_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
-    """`spec` with its networks by id, and with what clients expect to be named. The task template's networks are those that count;
-    a client that names some at the top, as Docker's first ones did, finds them there, too. Raises InvalidArgument, NotFound."""
+    """Return `spec` with its references resolved to IDs and the defaults that clients expect filled in.
+
+    The task template's networks are authoritative. If the client set the legacy top-level field, they are mirrored there. Raises
+    InvalidArgument, NotFound.
+    """
     given = spec.task_template.networks or spec.networks
     networks = [_resolve_attachment(view, spec, attachment) for attachment in given]
     targets = [attachment.target for attachment in networks]
@@ -55,7 +58,7 @@ def normalize_service_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
 
 
 def _resolve_route_files(view: View, address: WebRoute) -> WebRoute:
-    """With the secrets and configs that it names by id."""
+    """Return the route with its secret and config names resolved to IDs."""
     return replace(
         address,
         certificate=address.certificate and _resolve_id(view, Secret, address.certificate),
@@ -73,7 +76,7 @@ def _resolve_id(view: View, kind: type[FileT], name: str) -> str:
 
 
 def _with_job_defaults(mode: ServiceMode) -> ServiceMode:
-    """A job with its numbers."""
+    """Fill in a replicated job's default concurrency and completion count."""
     job = mode.replicated_job
     if job is None:
         return mode
@@ -84,16 +87,16 @@ def _with_job_defaults(mode: ServiceMode) -> ServiceMode:
 
 
 def referenced_ids(spec: ServiceSpec) -> set[str]:
-    """The ids of what a normalized `spec` names."""
+    """Return the IDs of the networks, secrets and configs that a normalized spec references."""
     template = spec.task_template
     networks = (network.target for network in template.networks)
     return {*networks, *referenced_secret_ids(template), *referenced_config_ids(template), *route_file_ids(spec)}
 
 
 def check_references(view: View, spec: ServiceSpec, known: ServiceSpec) -> None:
-    """What `spec` names exists for whoever `view` is for. `known`: the spec that is being updated.
+    """Check that the objects that `spec` references are visible in `view`. `known` is the spec being updated.
 
-    What waits to be deleted may have left its name to a newer one.
+    An object pending deletion matches by ID only, because a replacement may have taken its name.
     """
     container = spec.task_template.container_spec or ContainerSpec()
     for reference in container.secrets:
@@ -113,7 +116,7 @@ def check_references(view: View, spec: ServiceSpec, known: ServiceSpec) -> None:
 
 
 def _unroutable_port(view: View, spec: ServiceSpec) -> PortConfig | None:
-    """A port that should lead from every node to tasks which have no address of their own."""
+    """Return an ingress port that cannot work because the tasks use the host network, or None."""
     networks = (view.get(Network, attachment.target) for attachment in spec.task_template.networks)
     if not any(network and network.spec.driver == "host" for network in networks):
         return None
@@ -138,7 +141,7 @@ def _resolve_attachment(view: View, spec: ServiceSpec, attachment: NetworkAttach
 
 
 def _validate_mac(spec: ServiceSpec, network: Network, attachment: NetworkAttachmentConfig) -> str:
-    """One that is another address's on the network would take away its traffic."""
+    """Validate and normalize a static MAC address. One that belongs to another IP on the network would capture its traffic."""
     try:
         mac = parse_mac(attachment.mac_address)
     except ValueError as error:
@@ -156,7 +159,7 @@ def _validate_mac(spec: ServiceSpec, network: Network, attachment: NetworkAttach
 
 
 def _check_single_task(spec: ServiceSpec, address: str) -> None:
-    """An address of its own is for the one task that a service has at any time."""
+    """Check that a service with a static address never runs more than one task at a time."""
     mode = spec.mode
     if (
         mode.global_
@@ -175,9 +178,8 @@ def _check_static_ip(spec: ServiceSpec, network: Network, address: str) -> None:
     _check_single_task(spec, address)
     try:
         wished = ipaddress.ip_address(address)
-        pools = network.ipam.config or (
-            network.spec.ipam.config if network.spec.ipam else ()
-        )  # a new one has only what was asked for
+        # a new network has only its requested pools
+        pools = network.ipam.config or (network.spec.ipam.config if network.spec.ipam else ())
         found = any(wished in ipaddress.ip_network(pool.subnet) for pool in pools if pool.subnet)
     except ValueError:
         raise InvalidArgument(f"invalid address {address!r} on network {network.spec.name}") from None
@@ -186,7 +188,7 @@ def _check_static_ip(spec: ServiceSpec, network: Network, address: str) -> None:
 
 
 def reserved_ports(view: View, *, encrypts: bool) -> Iterator[tuple[str, int, str]]:
-    """(protocol, port, what for) of what the cluster itself listens on; `encrypts`: whether a network is encrypted."""
+    """Yield (protocol, port, purpose) for each port that the cluster itself uses. `encrypts` includes the WireGuard ports."""
     cluster = next(iter(view.all(Cluster)), None)
     if cluster is None or cluster.implicit:
         return
@@ -202,7 +204,7 @@ def reserved_ports(view: View, *, encrypts: bool) -> Iterator[tuple[str, int, st
 
 
 def check_published_ports(view: View, spec: ServiceSpec, service_id: str = "") -> None:
-    """The ports that it publishes are free. `service_id`: the service that is being updated."""
+    """Check that the published ports are free. `service_id` is the service being updated."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec else []
     wanted = {port_key(port): port.publish_mode for port in claimed_ports(ports)}
     if not wanted:

@@ -1,4 +1,4 @@
-"""Objects that managers of an earlier release do not know: one that reads such a log could not go on."""
+"""Protects mixed-version clusters: a manager cannot apply a log that contains object kinds unknown to its release."""
 
 from __future__ import annotations
 
@@ -38,8 +38,10 @@ from manager.store.base import Event, View
 
 
 class GatedKind(NamedTuple):
-    """A kind of objects that not every release has from which clusters are upgraded. Managers that know it say so by `field`
-    (common/model/beyond.py)."""
+    """An object kind that some supported older releases lack.
+
+    Managers advertise support through the feature flag `field` (common/model/beyond.py). `what` names the kind in messages.
+    """
 
     kind: type[Any]
     field: str
@@ -63,10 +65,10 @@ _GATED_SERVICE_FEATURES = (
 
 
 def find_outdated_manager(view: View, field: str) -> str:
-    """Where a manager's node does not say that it knows `field` (common/model/beyond.py): its name, else "".
+    """Return the name of a manager that does not advertise the feature `field` (common/model/beyond.py), or "".
 
-    One that has said nothing at all so far has only just come. What an older manager passes on of a newer one loses such fields, but
-    not the version: who has this one is named last.
+    A manager that has reported nothing yet has just joined and is ignored. An older manager drops feature flags, but not the
+    version, when it relays a newer one's description, so managers on the current version are named last.
     """
     managers = (node.description for node in view.all(Node) if node.spec.role == "manager")
     older = [m for m in managers if m.engine.engine_version and field not in m.task_fields]
@@ -74,13 +76,13 @@ def find_outdated_manager(view: View, field: str) -> str:
 
 
 def check_managers_support(view: View, field: str, what: str) -> None:
-    """Raises Conflict where there is such a manager."""
+    """Raise Conflict if a manager lacks the feature `field`. `what` names the feature in the message."""
     if older := find_outdated_manager(view, field):
         raise Conflict(f"manager {older} is of an earlier release, which knows no {what}: upgrade it first")
 
 
 def describe_unreadable_objects(view: View, known: Collection[str]) -> str:
-    """Objects with which a manager that knows only this could not go on, as in "users (anna, bert)"; "" where there are none."""
+    """Describe the objects that a manager with only the `known` features cannot read, such as "users (anna, bert)", or return ""."""
     found = []
     for kind, field, what in GATED_KINDS:
         if field not in known and (names := [one.spec.name for one in view.all(kind)]):
@@ -89,7 +91,7 @@ def describe_unreadable_objects(view: View, known: Collection[str]) -> str:
 
 
 def describe_ignored_settings(view: View, known: Collection[str]) -> str:
-    """The same of what such a manager could read, and would pass over: "schedules (backup)"."""
+    """Describe the settings that a manager with only the `known` features would silently ignore, such as "schedules (backup)"."""
     found = []
     for field, what, has in _GATED_SERVICE_FEATURES:
         if field not in known and (names := [one.spec.name for one in view.all(Service) if has(one.spec)]):
@@ -100,13 +102,13 @@ def describe_ignored_settings(view: View, known: Collection[str]) -> str:
 
 
 def has_emptied_gated_kind(view: View, event: Event) -> bool:
-    """Whether the last object of such a kind has gone: only the log's entries still have some."""
+    """Return whether the event deleted the last object of a gated kind, which now remains only in the log."""
     gone: set[Any] = {type(changed.before) for changed in event.changes if changed.after is None}
     return any(later.kind in gone and not view.count(later.kind) for later in GATED_KINDS)
 
 
 def check_new_manager(view: View, who: str, known: Collection[str]) -> None:
-    """Raises Conflict where it could not read the state, or as the leader would do something else than services ask for."""
+    """Raise Conflict if a prospective manager could not read the state, or would ignore service settings as the leader."""
     if text := " and ".join(
         filter(None, (describe_unreadable_objects(view, known), describe_ignored_settings(view, known)))
     ):

@@ -1,4 +1,4 @@
-"""A service's spec: what is wrong with it by itself. What it refers to is checked in references.py."""
+"""Validates a service spec in isolation. manager/validation/references.py checks it against the cluster state."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from manager.validation.container import check_container
 from manager.validation.names import check_labels, check_service_name
 from manager.validation.web import check_routes
 
-MIN_CPUS = 1_000_000  # 1e-9 CPUs
+MIN_CPUS = 1_000_000  # in units of 1e-9 CPUs
 MIN_MEMORY = 4 << 20  # bytes
 MAX_PORT = 65535
 DEPENDENCY_CONDITIONS = ("started", "healthy", "completed")
 
 
 def check_service(spec: ServiceSpec) -> None:
-    """Raises InvalidArgument with the sentence for the user."""
+    """Raise InvalidArgument with a user-facing message if the spec is invalid."""
     check_service_name(spec.name)
     check_labels(spec.labels)
     _check_mode(spec)
@@ -205,7 +205,7 @@ def _check_host_ip(port: PortConfig, shown: str) -> None:
 
 
 def _check_port_routing(port: PortConfig) -> None:
-    """How connections get to tasks."""
+    """Check a port's routing options: policy, PROXY protocol, host IP and health port."""
     shown = f"invalid port {port.published_port}:{port.target_port}"
     if port.policy not in ("", "local"):
         raise InvalidArgument(f"{shown}: policy is local, or none for tasks on all nodes, not {port.policy!r}")

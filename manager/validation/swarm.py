@@ -1,4 +1,4 @@
-"""The cluster's spec and the request that makes a cluster: defaults, and what is wrong with them."""
+"""Validates the cluster spec and the swarm init request, and applies their defaults."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from common.model import SECOND, ClusterSpec
 from common.model.base import Spec
 from common.model.node import CAConfig, DispatcherConfig, RaftConfig
 
-MIN_NODE_CERT_EXPIRY = 3600 * SECOND  # of a node's certificate
+MIN_NODE_CERT_EXPIRY = 3600 * SECOND
 
 
 class InitRequest(Spec, frozen=True, kw_only=True):
@@ -25,12 +25,12 @@ class InitRequest(Spec, frozen=True, kw_only=True):
     force_new_cluster: bool = False
     auto_lock_managers: bool = False
     availability: str = "active"
-    csr: str = field(default="", name="CSR")  # of the node that sends it on: it gets its certificate as the answer
+    csr: str = field(default="", name="CSR")  # set by the forwarding node, which gets its certificate in response
     spec: ClusterSpec = ClusterSpec()
 
 
 def with_cluster_defaults(spec: ClusterSpec) -> ClusterSpec:
-    """Clients send 0 for what their user did not say."""
+    """Replace zeros with defaults, because clients send 0 for options that the user did not set."""
     ca, dispatcher, raft, known = spec.ca_config, spec.dispatcher, spec.raft, RaftConfig()
     return replace(
         spec,

@@ -1,4 +1,4 @@
-"""Whether anything still uses a network, secret or config."""
+"""Checks whether a network, secret or config is still in use."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from manager.store.indices import referenced_config_ids, referenced_secret_ids
 
 
 def check_network_unused(view: View, network: Network) -> None:
-    """Raises Forbidden naming a user."""
+    """Raise Forbidden, naming a service, task or container that uses the network."""
     if network.spec.ingress:
         users = [s.spec.name for s in view.all(Service) if any(p.publish_mode == "ingress" for p in s.endpoint.ports)]
         if users:
@@ -31,7 +31,8 @@ def check_network_unused(view: View, network: Network) -> None:
         user = redact_if_hidden(view, tasks[0], f"task {tasks[0].id}")
         raise Forbidden(f"network {network.id} is in use by {user}", ("network", network.id))
     for node, container in attached_containers(view, network):
-        who = "a container" if caller.current().role == DEPLOY else f"container {container[:12]}"  # which is no stack's
+        # it belongs to no stack
+        who = "a container" if caller.current().role == DEPLOY else f"container {container[:12]}"
         where = f"on node {node.description.hostname}"
         raise Forbidden(f"network {network.id} is in use by {who} {where}", ("network", network.id))
 
@@ -45,7 +46,7 @@ def is_network_unused(view: View, network: Network) -> bool:
 
 
 def attached_containers(view: View, network: Network) -> Iterator[tuple[Node, str]]:
-    """(node, container)"""
+    """Yield (node, container ID) for each standalone container attached to the network."""
     for node in view.find(Node, "network", network.id):
         for guest in node.guests:
             if guest.network_id == network.id:
@@ -53,7 +54,7 @@ def attached_containers(view: View, network: Network) -> Iterator[tuple[Node, st
 
 
 def check_file_unused(view: View, kind: str, name: str, id: str) -> None:
-    """Raises InvalidArgument naming the services that use the secret or config; an older task that has not ended counts too."""
+    """Raise InvalidArgument, naming the services that use the secret or config. Unfinished tasks of older versions count too."""
     holding = [service for service in view.find(Service, "held", id) if service_uses_file(view, service, kind, id)]
     users = {redact_if_hidden(view, service, service.spec.name) for service in holding}
     if users:
@@ -62,7 +63,7 @@ def check_file_unused(view: View, kind: str, name: str, id: str) -> None:
 
 
 def is_file_needed(view: View, kind: str, id: str) -> bool:
-    """Whether a service uses it, or would if it went back to its previous spec."""
+    """Return whether a service uses the secret or config, or would use it after a rollback."""
     return any(
         service_uses_file(view, service, kind, id)
         or (service.previous_spec is not None and _spec_references_file(service.previous_spec, kind, id))
@@ -71,7 +72,7 @@ def is_file_needed(view: View, kind: str, id: str) -> bool:
 
 
 def service_uses_file(view: View, service: Service, kind: str, id: str) -> bool:
-    """Whether the service, or an older task of it that has not ended, has the secret or config."""
+    """Return whether the service, or an unfinished task of an older version, uses the secret or config."""
     if _spec_references_file(service.spec, kind, id):
         return True
     references = referenced_secret_ids if kind == "secret" else referenced_config_ids

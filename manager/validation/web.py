@@ -1,4 +1,4 @@
-"""Web addresses of a service: each setting makes sense, and no other service has the address."""
+"""Validates a service's web routes and checks them for conflicts with other services."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ PROXY_PORTS = ("80/tcp", "443/tcp")
 
 
 def check_routes(spec: ServiceSpec) -> None:
-    """What is wrong with them by themselves. Raises InvalidArgument."""
+    """Validate the routes in isolation. Raises InvalidArgument."""
     try:
         given = (*spec.web, *label_routes(spec))
     except ValueError as error:
@@ -32,7 +32,7 @@ def check_routes(spec: ServiceSpec) -> None:
 
 
 def check_routes_available(view: View, spec: ServiceSpec, service_id: str = "") -> None:
-    """No other service has them, or both share by weight. Raises InvalidArgument. `service_id`: the service that is being updated."""
+    """Raise InvalidArgument if another service has the same route, unless both set a weight. `service_id` is the one being updated."""
     for address in explicit_routes(spec):
         for other in view.find(Service, "web", address.host_path):
             if other.id != service_id and not (address.weight and _route_weight(other, address.host_path)):
@@ -48,8 +48,10 @@ def _route_weight(service: Service, at: str) -> int:
 
 
 def check_proxy_port_conflict(view: View, wanted: Container[str]) -> None:
-    """`wanted`: published ports, as "80/tcp". Services whose addresses others than this machine ask for need two of them on all nodes.
-    Raises InvalidArgument."""
+    """Raise InvalidArgument if `wanted` (such as "80/tcp") includes a proxy port while a service has a non-local route.
+
+    Such routes need ports 80 and 443 on every node.
+    """
     if port := next((port for port in PROXY_PORTS if port in wanted), ""):
         for service in view.all(Service):
             if address := next(

@@ -1,4 +1,4 @@
-"""`shoald setup`: makes this machine a node, or ends that. Without --yes it only tells what it would do."""
+"""Implements `shoald setup`, which sets this host up as a node or undoes the setup. Without --yes, it only prints the plan."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _REMOVED_MESSAGE = f"Running containers continue, and all data stays in {DEFAULT
 
 
 def main(argv: Sequence[str]) -> int:
-    """Exit code 1 and a sentence where a step fails: what was done before it stays, and the next run goes on from there."""
+    """Run the setup. If a step fails, print the error and return 1; completed steps stay, and the next run continues from there."""
     wanted = _parser().parse_args(argv)
     try:
         todo = [*(steps.plan_removal() if wanted.remove else steps.plan_install())]
@@ -83,4 +83,4 @@ def _no_systemd_message() -> str:
 
 def _print_line(text: str) -> None:
     sys.stdout.write(f"{text}\n")
-    sys.stdout.flush()  # before what the next command writes
+    sys.stdout.flush()  # before the next subprocess writes its output

@@ -1,6 +1,6 @@
-"""What makes a machine a node, and what takes that away again: steps that can be told before they are done.
+"""Plans the steps that set up a node or undo the setup, so that they can be shown before they run.
 
-Each is only there where something is left to do, so a second run is short. No step touches data.
+Steps that are already done are omitted, so a second run is short. No step touches user data.
 """
 
 from __future__ import annotations
@@ -21,11 +21,10 @@ from common.errors import ShoalError
 from common.settings import DEFAULT_GROUP
 
 UNIT_FILE = Path("/etc/systemd/system/shoald.service")
-SYSCTL_FILE = Path("/etc/sysctl.d/10-shoal.conf")  # early among its like, so that others' files win
-SYSTEMD_RUN_DIR = Path("/run/systemd/system")  # is there where systemd is the machine's init: sd_booted(3)
-_PACKAGE_PROGRESS = re.compile(
-    r"(?:\[ *\d+/\d+\])? *(?:Setting up|Installing *:?) +(?P<name>\S*[^\s:])(?: |$)"
-)  # as apt-get and dnf say it
+SYSCTL_FILE = Path("/etc/sysctl.d/10-shoal.conf")  # sorts early, so that other files override it
+SYSTEMD_RUN_DIR = Path("/run/systemd/system")  # exists if systemd is the init system: sd_booted(3)
+# progress lines of apt-get and dnf
+_PACKAGE_PROGRESS = re.compile(r"(?:\[ *\d+/\d+\])? *(?:Setting up|Installing *:?) +(?P<name>\S*[^\s:])(?: |$)")
 
 
 class SetupStep(NamedTuple):
@@ -34,7 +33,7 @@ class SetupStep(NamedTuple):
 
 
 def plan_install() -> Iterator[SetupStep]:
-    """Raises ShoalError where something is missing and the machine's package manager is not known."""
+    """Yield the setup steps. Raises ShoalError if packages are missing and the host has no supported package manager."""
     if lacking := needs.missing_requirements():
         if not (command := needs.install_command(lacking)):
             names = ", ".join(need.name for need in lacking)
@@ -43,9 +42,7 @@ def plan_install() -> Iterator[SetupStep]:
             yield _package_manager_step("apt-get", "update")
         yield _package_manager_step(*command)
         if SYSTEMD_RUN_DIR.is_dir() and any(need.name == "haproxy" for need in lacking):
-            yield _command_step(
-                "systemctl", "disable", "--now", "haproxy.service"
-            )  # nobody asked for that: shoald runs its own
+            yield _command_step("systemctl", "disable", "--now", "haproxy.service")  # shoald runs its own HAProxy
     if not _has_group():
         yield _command_step("groupadd", "--system", DEFAULT_GROUP)
     if SYSTEMD_RUN_DIR.is_dir():
@@ -70,7 +67,10 @@ def plan_removal() -> Iterator[SetupStep]:
 
 
 def _kernel_limit_steps() -> Iterator[SetupStep]:
-    """Now, and when the machine starts. Without systemd this may be a container, whose kernel is others' as well."""
+    """Yield the steps that raise kernel limits now and at boot.
+
+    This is done only under systemd: a host without it may be a container that shares its kernel.
+    """
     kept = SYSCTL_FILE.read_text() if SYSCTL_FILE.exists() else ""
     low = [limit for limit in kernel_limits.KERNEL_LIMITS if limit.is_low()]
     text = "".join(
@@ -85,18 +85,18 @@ def _kernel_limit_steps() -> Iterator[SetupStep]:
 def _set_sysctl(limit: kernel_limits.KernelLimit) -> None:
     try:
         limit.path.write_text(str(limit.least))
-    except OSError as error:  # a container with systemd
+    except OSError as error:  # a container that runs systemd
         sys.stdout.write(f"  not possible here: {error.strerror}\n")
 
 
 def shoald_path() -> Path:
-    """This installation's shoald, at a path that does not depend on the caller's environment."""
+    """Return the absolute path of this installation's shoald, which does not depend on the caller's environment."""
     beside = Path(sys.executable).with_name("shoald")
     return beside if beside.exists() else Path(shutil.which(sys.argv[0]) or sys.argv[0]).absolute()
 
 
 def render_unit(shoald: Path) -> str:
-    """The systemd unit that starts this program. systemd.service(5) says which letters of a path mean something there."""
+    """Return the systemd unit that starts `shoald`, with the path escaped as systemd.service(5) requires."""
     path = str(shoald).replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
     return Path(__file__).with_name("shoald.service").read_text().replace("@SHOALD@", f'"{path}"')
 
@@ -116,7 +116,7 @@ def _command_step(*command: str) -> SetupStep:
 
 
 def _package_manager_step(*command: str) -> SetupStep:
-    """Package managers say hundreds of lines: one for each package is shown, and all where they fail."""
+    """Return a package manager step that prints one line per package, or the full output on failure."""
 
     def run_step() -> None:
         said = []

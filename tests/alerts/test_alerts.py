@@ -1,4 +1,4 @@
-"""Every alert fires in a real Prometheus over real nodes, because of what it is there for."""
+"""Triggers every alerting rule in a real Prometheus by causing its failure on real nodes."""
 
 import re
 from collections.abc import Iterator
@@ -17,7 +17,7 @@ from tests.harness.lab import ClusterLab, call_host_api, lab
 from tests.harness.prometheus import RULES, Prometheus, prometheus
 from tests.harness.wait import until
 
-BACKLOG_SERVICES = 300  # services that wait for their addresses: over 100 have to for half a minute
+BACKLOG_SERVICES = 300  # over 100 services must wait for addresses for 30 seconds
 
 
 @pytest.fixture(scope="module")
@@ -73,7 +73,7 @@ def test_alerts_fire_for_external_network_changes(made: ClusterLab, watch: Prome
 
 
 def repair_network(host: Host) -> None:
-    """It ends by 1 where something was wrong."""
+    """Run the network doctor with --repair, ignoring its exit code of 1 when it finds a problem."""
     with suppress(LabError):
         host.shoal("network", "doctor", "--repair")
 

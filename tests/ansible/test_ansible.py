@@ -1,4 +1,4 @@
-"""Ansible's collection community.docker against a daemon of its own: `make test-ansible`, which installs Ansible into .venv/ansible."""
+"""Runs playbooks that use community.docker against a dedicated daemon. `make test-ansible` installs Ansible into .venv/ansible."""
 
 import re
 import subprocess

@@ -1,5 +1,5 @@
-"""Chaos: random faults from a seed on a lab of hosts, under clients whose history is checked. `python -m tests.chaos --help`.
+"""Chaos tests inject seeded random faults into a lab while clients record their operations. See `python -m tests.chaos --help`.
 
-`schedule` says what goes wrong when (pure, from the seed), `faults` does it to the lab, `clients` work meanwhile and note down
-what they did, `history` judges that, `watcher` looks at tasks and versions throughout, `leftovers` at the hosts in the end.
+`schedule` derives the faults from the seed and `faults` injects them. `clients` records operations, which `history` checks for
+linearizability. `watcher` checks invariants throughout the run, and `leaks` inspects the hosts at the end.
 """

@@ -1,4 +1,4 @@
-"""`python -m tests.chaos --seed N --minutes M`: chaos on a lab of this machine, as root; the hosts' logs are kept where it fails."""
+"""Run chaos tests on a local lab, as root: `python -m tests.chaos --seed N --minutes M`. Host logs are kept for failed seeds."""
 
 import argparse
 import signal
@@ -17,7 +17,7 @@ def main() -> int:
     parser.add_argument("--workers", type=int, default=0, help="how many people deploy, build, push, pull, … meanwhile")
     parser.add_argument("--logs", type=Path, help="folder of the logs of seeds that fail (default: a new one)")
     given = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by a signal"))  # with the lab taken down
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by a signal"))  # so that the lab is torn down
     failed = []
     logs = given.logs or Path(tempfile.mkdtemp(prefix="shoal-chaos-"))
     for seed in range(given.seed, given.seed + given.seeds):

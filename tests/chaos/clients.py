@@ -1,6 +1,6 @@
-"""Clients that create, swap, scale, read and remove services and secrets through random managers, and note down what they were told.
+"""Clients create, update, scale, read and remove services and secrets through random managers, and record the responses.
 
-What an object is at any time is told by its mark, a label that every write sets to something new.
+Every write sets the `mark` label to a unique value, which identifies the state of the object.
 """
 
 import base64
@@ -22,17 +22,17 @@ from tests.chaos.history import Kind, Operation
 from tests.harness.api import UnixHttpConnection
 from tests.harness.services import IMAGE, SLEEP
 
-RESPONSE_TIMEOUT = 6.0  # seconds that a client waits for an answer
-MAX_OPERATIONS_PER_KEY = 40  # operations on one name, after which another one is used
+RESPONSE_TIMEOUT = 6.0  # seconds
+MAX_OPERATIONS_PER_KEY = 40  # after this many, clients switch to a new name
 _REJECTION_STATUSES = (400, 404, 409)
 
 
 class RequestNotSent(Exception):
-    """Nobody took the request: it certainly did nothing."""
+    """The request never reached the server, so it had no effect."""
 
 
 class OutcomeUnknown(Exception):
-    """The request may have been carried out or not, or will be."""
+    """The outcome of the request is unknown. It may still take effect later."""
 
 
 class _Connection(UnixHttpConnection):
@@ -46,7 +46,7 @@ class _Connection(UnixHttpConnection):
 def call_api(
     host: Host, method: str, path: str, body: Any = None, *, timeout: float = RESPONSE_TIMEOUT
 ) -> tuple[int, Any]:
-    """(status, answer) of one request to a host's API. Raises NotSent, Lost."""
+    """Send one request to a host's API and return the status and decoded JSON. Raises RequestNotSent or OutcomeUnknown."""
     status, text = fetch_raw(host, method, f"/v1.44{path}", body, timeout=timeout)
     try:
         return status, json.loads(text) if text else None
@@ -57,7 +57,7 @@ def call_api(
 def fetch_raw(
     host: Host, method: str, path: str, body: Any = None, *, timeout: float = RESPONSE_TIMEOUT
 ) -> tuple[int, bytes]:
-    """The same with the answer as it came."""
+    """Send one request to an unversioned path and return the status and raw body. Raises RequestNotSent or OutcomeUnknown."""
     try:
         socket_path = Path(host.url.removeprefix("unix://"))
     except LabError as error:
@@ -75,7 +75,7 @@ def fetch_raw(
 
 
 class ObservedObject(msgspec.Struct, frozen=True):
-    """A read's find."""
+    """Holds an object as a read returned it."""
 
     id: str
     version: int
@@ -87,7 +87,7 @@ class ObservedObject(msgspec.Struct, frozen=True):
 
 
 class OperationLog:
-    """What all clients did, by object. Thread-safe."""
+    """Records the operations of all clients, per object. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -104,7 +104,7 @@ class OperationLog:
             return {key: [*operations] for key, operations in self._operations.items()}
 
     def life(self, name: str) -> str:
-        """The name that is in use for `name`: histories of one object stay short enough to judge."""
+        """Return the current key for `name`. Keys rotate so that each history stays short enough to check."""
         with self._lock:
             key = f"{name}-{self._lives[name]}"
             if len(self._operations[key]) >= MAX_OPERATIONS_PER_KEY:
@@ -113,7 +113,7 @@ class OperationLog:
             return f"{name}-{self._lives[name]}"
 
     def old(self) -> list[str]:
-        """Used up names that may still have an object. All have to go: a long run keeps no more of them than a short one."""
+        """Return the retired keys whose objects may still exist. Clients remove those, so that long runs do not accumulate them."""
         with self._lock:
             return sorted(self._old)
 
@@ -123,7 +123,7 @@ class OperationLog:
 
 
 class Client:
-    """One client. `sight` is shown every object that it reads: (id, version, spec, begun, ended)."""
+    """Issues random operations, and calls `sight` with every object that it reads and the read's start and end times."""
 
     def __init__(
         self,
@@ -147,7 +147,7 @@ class Client:
             time.sleep(self._rng.uniform(0, 2 * pause))
 
     def once(self) -> None:
-        """A look at one object, and mostly a write to it, each through any manager."""
+        """Read one object and, usually, write to it. Each request uses a random manager."""
         self._tidy()
         kind, most = self._rng.choice([("services", 3), ("services", 3), ("secrets", 3)])
         key = self._record.life(f"{kind}-{self._rng.randrange(most)}")
@@ -165,7 +165,7 @@ class Client:
             self._swap(manager, kind, key, seen)
 
     def _tidy(self) -> None:
-        """Remove one object whose name is used up."""
+        """Remove one object whose key is retired."""
         if old := self._record.old():
             key = self._rng.choice(old)
             kind = key.partition("-")[0]
@@ -177,7 +177,7 @@ class Client:
                 self._write("remove", manager, kind, key, f"/{kind}/{key}", None)
 
     def read(self, manager: Host, kind: str, key: str) -> ObservedObject | OutcomeUnknown | None:
-        """What is there now, noted down; None for nothing."""
+        """Read an object and record the result. Return None if it does not exist, or OutcomeUnknown if the read failed."""
         begun = time.monotonic()
         try:
             status, answer = call_api(manager, "GET", f"/{kind}/{key}")

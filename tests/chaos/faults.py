@@ -1,4 +1,4 @@
-"""Doing to a lab what a schedule says, and undoing it. Times are kept as well as the machine allows."""
+"""Injects scheduled faults into a lab and reverts them. Timing is best effort."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -15,14 +15,14 @@ ProgressLogger = Callable[[str], None]
 
 
 class FaultInjector:
-    """`say` is told of everything that is done, as it is done."""
+    """Injects and reverts faults, reporting scheduled steps through `say`."""
 
     def __init__(self, lab: Lab, say: ProgressLogger) -> None:
         self._lab = lab
         self._say = say
 
     def play(self, faults: Sequence[Fault], go_on: Callable[[], bool]) -> None:
-        """All faults, begun and ended in their time, as long as `go_on` says so."""
+        """Start and end each fault at its scheduled time, stopping early if `go_on` returns false."""
         started = time.monotonic()
         moments = chain.from_iterable(((f.at, self.begin, f), (f.until, self.end, f)) for f in faults)
         for at, act, fault in sorted(moments, key=lambda moment: moment[0]):
@@ -34,7 +34,7 @@ class FaultInjector:
             act(fault)
 
     def heal(self) -> None:
-        """Undo all that is wrong: every host runs, every link is in order, every disk has space."""
+        """Revert all faults: start and thaw every host, and restore links, disk space and clocks."""
         self._lab.heal()
         for host in self._lab.hosts:
             if host.init is not None:
@@ -60,7 +60,7 @@ class FaultInjector:
                 self._link(fault)
 
     def _daemon(self, host: Host, what: str, part: ProcessScope) -> None:
-        with suppress(LabError):  # a manager that is only being started has no process yet
+        with suppress(LabError):  # a starting manager has no process yet
             host.freeze(part) if what == "freeze" else host.kill_daemon(part)
 
     def _link(self, fault: Fault) -> None:

@@ -1,8 +1,8 @@
-"""Whether what clients were told of one object could have happened one operation after another (linearizability).
+"""Checks whether the history of one object is linearizable. Pure.
 
-Pure. An object is a register that may be absent: it is created, swapped from one mark to another, removed and read. An operation
-whose outcome nobody knows may take effect at any time after it began, or never. The search is Wing's and Gong's, with the memory
-of Lowe's: which operations are in order already, and what the object is then.
+An object is a register that may be absent: it is created, swapped from one mark to another, removed and read. An operation with
+an unknown outcome may take effect at any time after it starts, or never. The search is the Wing and Gong algorithm with Lowe's
+memoization of (linearized operations, resulting state).
 """
 
 import math
@@ -16,9 +16,11 @@ Outcome = Literal["done", "refused", "unknown"]
 
 
 class Operation(msgspec.Struct, frozen=True):
-    """`mark`: what a create or a swap leaves, what a read saw (None: nothing was there). `of`: what a swap replaces.
+    """Describes one client operation.
 
-    Refused are only a create of what is there already, and a swap or a removal of what is not there, or not as was seen.
+    `mark` is the value that a create or swap writes, or that a read returned (None if the object was absent). `of` is the value
+    that a swap expects. A create may be refused only if the object exists, a removal only if it is absent, and a swap only if it
+    is absent or has another mark.
     """
 
     kind: Kind
@@ -27,10 +29,10 @@ class Operation(msgspec.Struct, frozen=True):
     mark: str | None = None
     of: str | None = None
     outcome: Outcome = "done"
-    by: str = ""  # who did it, through which manager
+    by: str = ""  # client and manager
 
     def step(self, state: str | None) -> list[str | None]:
-        """The states that may follow; none where this cannot happen then."""
+        """Return the possible next states, or an empty list if this operation cannot occur in `state`."""
         if self.kind == "read":
             return [state] if state == self.mark else []
         possible = {
@@ -44,7 +46,7 @@ class Operation(msgspec.Struct, frozen=True):
 
 
 def find_violation(operations: Iterable[Operation]) -> list[Operation] | None:
-    """None where an order exists; otherwise the longest beginning of one, for a reader to see where it ends."""
+    """Return None if the history is linearizable, otherwise the longest linearizable prefix, for diagnosis."""
     known = sorted((o for o in operations if o.kind != "read" or o.outcome == "done"), key=lambda o: o.begun)
     certain = frozenset(at for at, o in enumerate(known) if o.outcome != "unknown")
     longest: list[int] = []
@@ -74,7 +76,10 @@ def find_violation(operations: Iterable[Operation]) -> list[Operation] | None:
 def _next_candidates(
     known: list[Operation], done: frozenset[int], state: str | None
 ) -> Iterator[tuple[int, str | None]]:
-    """Operations that may come next: none that is still to come ended before they began. Certain ones are tried first."""
+    """Yield each operation that can be linearized next, with the resulting state.
+
+    An operation qualifies if no remaining operation ended before it started. Those with known outcomes come first.
+    """
     left = [at for at in range(len(known)) if at not in done]
     limit = min((known[at].ended for at in left), default=math.inf)
     ready = [at for at in left if known[at].begun <= limit]

@@ -1,4 +1,4 @@
-"""What a host may hold of containers, looked at from inside, before and after; and what its daemons complain of."""
+"""Inspects lab hosts for leaked container resources and unexpected daemon errors."""
 
 from examples.lab.host import Host
 
@@ -12,7 +12,7 @@ for one in /proc/[0-9]*; do tr '\0' ' ' <$one/cmdline 2>/dev/null | grep -o -e '
 
 
 def list_resources(host: Host) -> set[str]:
-    """One line for each mount, link, rule, folder and process of containers in a host."""
+    """Return one line for each mount, link, nftables rule, container directory and container process on a host."""
     return {
         line
         for line in host.run("sh", "-c", _INVENTORY_SCRIPT).splitlines()
@@ -21,13 +21,16 @@ def list_resources(host: Host) -> set[str]:
 
 
 def container_ids(host: Host) -> set[str]:
-    """Ids of all containers that its daemon knows."""
+    """Return the IDs of all containers on a host."""
     return set(host.docker("ps", "--all", "--quiet", "--no-trunc").split())
 
 
 def unexpected_errors(host: Host) -> list[str]:
-    """Errors and uncaught exceptions that its daemons tell of, but for those that are a fault's own: kills, full disks, and the
-    wire that a power cut pulls a moment before all else."""
+    """Return the errors and tracebacks in a host's log.
+
+    Errors that injected faults cause directly are ignored: kills, full disks, and the link that a power cut removes just before
+    it stops the host.
+    """
     lines = host.log.read_text(errors="replace").splitlines()
     found = [
         line for line in lines if "Traceback" in line or '"level": "error"' in line or '"level": "critical"' in line

@@ -1,6 +1,6 @@
-"""What people do all day on a cluster: deploy, build, push, pull, exec, follow logs.
+"""Simulates everyday use of a cluster: deploy, build, push, pull, exec and follow logs.
 
-While faults last any of it may fail, but none may hang; afterwards all of it has to work.
+Any command may fail during a fault, but none may hang. After recovery, all must succeed.
 """
 
 import itertools
@@ -14,9 +14,9 @@ from examples.lab.layout import LabError
 from examples.lab.processes import load_factor, run, wait_for_condition
 
 IMAGE = "localhost:5000/work"
-VARIANTS = 8  # of images and specs, which come again and again: what a cluster keeps of them stays the same
-MAX_COMMAND_DURATION = 90.0  # seconds that one command may take, longer on a crowded machine: a fault lasts 15 at most
-_LOG_FOLLOW_DURATION = 3  # seconds that one follows a log
+VARIANTS = 8  # images and specs repeat, which bounds what the cluster stores
+MAX_COMMAND_DURATION = 90.0  # seconds, scaled by machine load; a fault lasts at most 15
+_LOG_FOLLOW_DURATION = 3  # seconds
 _STACK = """
 version: "3.8"
 services:
@@ -31,7 +31,7 @@ _DOCKERFILE = "FROM busybox\nRUN echo {variant} >/variant && head -c 200000 /dev
 
 
 class SimulatedUser:
-    """One who works: everything in turn, each on any host (what only managers do, on any manager)."""
+    """Runs each kind of command in turn on a random host, or on a random manager if the command needs one."""
 
     def __init__(self, number: int, hosts: Sequence[Host]) -> None:
         self._rng = random.Random(number)
@@ -41,7 +41,7 @@ class SimulatedUser:
         self._stack, self._number = f"work-{number}", number
         self._built_on = hosts[0]
         self.outcomes: Counter[str] = Counter()
-        self.failures: dict[str, str] = {}  # the last one of each kind
+        self.failures: dict[str, str] = {}  # latest error per step
         self.hung: list[str] = []
 
     def run(self, go_on: Callable[[], bool], pause: float) -> None:
@@ -61,7 +61,7 @@ class SimulatedUser:
             time.sleep(self._rng.uniform(0, 2 * pause))
 
     def prove(self) -> None:
-        """Every kind of work succeeds, and the stack can be taken away. Raises LabError."""
+        """Check that every step succeeds and that the stack can be removed. Raises LabError."""
         for step in (*self._steps(), self.remove):
             self._prove(step)
 
@@ -95,7 +95,7 @@ class SimulatedUser:
 
     @property
     def _image(self) -> str:
-        """Each host has a tag of its own: a worker may not move what another node has pushed."""
+        """Return a per-host tag, because a worker may not overwrite a tag that another node pushed."""
         return f"{IMAGE}:{self._number}-{self._built_on.name}"
 
     def build(self) -> None:
@@ -110,7 +110,7 @@ class SimulatedUser:
         self._anywhere("pull", self._image)
 
     def execute(self) -> None:
-        """In any container of a stack, or in a new one where the host has none."""
+        """Run a command in a random stack container, or in a new container if the host has none."""
         host = self._rng.choice(self._hosts)
         found = host.docker("ps", "--quiet", "--filter", "label=com.docker.stack.namespace").split()
         command = ("exec", self._rng.choice(found)) if found else ("run", "--rm", "busybox")
@@ -134,5 +134,5 @@ class SimulatedUser:
 
 
 def _command_timeout() -> float:
-    """What ends a command that hangs."""
+    """Return the timeout after which a hung command is killed."""
     return 2 * MAX_COMMAND_DURATION * load_factor()

@@ -1,4 +1,4 @@
-"""One run: a cluster, clients and faults for a time, then everything healed, and what must hold then."""
+"""Runs clients against a cluster while injecting faults, then reverts the faults and checks the invariants."""
 
 import contextlib
 import shutil
@@ -24,18 +24,16 @@ from tests.harness.lab import ClusterLab, lab
 from tests.harness.services import SLEEP
 
 CLIENTS = 6
-REMOVAL_BATCH_SIZE = 10  # objects that one command removes: it has to come back soon
-MEAN_OPERATION_DELAY = 0.2  # seconds between two operations of a client, on average
-CONVERGENCE_TIMEOUT = (
-    30.0  # seconds after the heal in which every service reaches its desired state; longer on a crowded machine
-)
+REMOVAL_BATCH_SIZE = 10  # objects per rm command, so that it returns quickly
+MEAN_OPERATION_DELAY = 0.2  # mean seconds between a client's operations
+CONVERGENCE_TIMEOUT = 30.0  # seconds after recovery, scaled by machine load
 ProgressLogger = Callable[[str], None]
 
 
 def run_chaos(seed: int, seconds: float, logs: Path | None = None, *, workers: int = 0) -> None:
-    """Raises AssertionError or LabError with what is wrong; then `logs` (a folder) gets every host's log and what was said.
+    """Run one chaos test with `workers` simulated users that deploy, build, push, pull, exec and follow logs.
 
-    `workers`: how many people deploy, build, push, pull, exec and follow logs meanwhile.
+    Raises AssertionError or LabError on failure, after saving the host logs and the run's output in the directory `logs`.
     """
     said: list[str] = []
     started = time.monotonic()
@@ -90,7 +88,7 @@ class _ChaosRun:
         self._clean(before)
 
     def _baseline(self) -> dict[str, set[str]]:
-        """What each host holds once it ran a container and runs none any more."""
+        """Return the resources on each host after it has run and removed one container."""
         cluster = self._made.cluster
         create = ("service", "create", "--detach", "--no-resolve-image", "--stop-signal", "KILL", "--mode", "global")
         cluster.ask(*create, "--name", "first", "busybox", *SLEEP)
@@ -102,7 +100,7 @@ class _ChaosRun:
 
     @contextlib.contextmanager
     def _clients(self) -> Iterator[None]:
-        """Clients and the watcher at work; they go on for a moment after the block. Raises what they raise."""
+        """Run the clients, simulated users and watcher during the block, then stop them and re-raise their errors."""
         clients = [
             Client(n, self._seed, self._made.managers, self._record, self._versions.sight) for n in range(CLIENTS)
         ]
@@ -130,7 +128,7 @@ class _ChaosRun:
                 self._say(f"{kind} failed at last: {error}")
 
     def _settle(self, healed: float) -> None:
-        """Every node is ready, and every service is as wanted."""
+        """Wait until every node is ready and every service has converged."""
         cluster = self._made.cluster
 
         def remaining_timeout() -> float:
@@ -154,7 +152,7 @@ class _ChaosRun:
         self._say(f"all duplicates have ended {time.monotonic() - healed:.1f} s after the heal")
 
     def _unsettled(self) -> list[str]:
-        """What each manager says that is not as wanted yet."""
+        """Return the differences from the desired state that each manager reports."""
         found = []
         for manager in self._made.managers:
             try:
@@ -176,7 +174,7 @@ class _ChaosRun:
         return found
 
     def _surplus(self, host: Host) -> list[str]:
-        """Differences between the containers that run on a host and the tasks that should."""
+        """Return the symmetric difference between a host's running containers and those of its running tasks."""
         id = host.docker("info", "--format", "{{.Swarm.NodeID}}").strip()
         _, tasks = call_api(self._made.managers[0], "GET", "/tasks")
         wanted = {
@@ -187,7 +185,7 @@ class _ChaosRun:
         return sorted(wanted ^ set(host.docker("ps", "--quiet", "--no-trunc").split()))
 
     def _judge(self) -> None:
-        """What was recorded: no acknowledged write is lost, reads are of their time. Every manager is asked once more."""
+        """Read every object from every manager a final time, then check for lost writes, stale reads and other violations."""
         reader = Client(CLIENTS, self._seed, self._made.managers, self._record, self._versions.sight)
         for key in self._record.operations():
             for manager in self._made.managers:
@@ -207,7 +205,7 @@ class _ChaosRun:
         self._say(f"{sum(map(len, self._record.operations().values()))} operations have an order")
 
     def _clean(self, before: dict[str, set[str]]) -> None:
-        """Once all is removed, nothing is left on any host that was not there at the beginning."""
+        """Remove all services and secrets, and check that no host has resources beyond its baseline."""
         cluster = self._made.cluster
         for kind in ("service", "secret"):
             while names := cluster.ask(kind, "ls", "--quiet").split():
@@ -229,7 +227,7 @@ class _ChaosRun:
 
 
 def _format_violation(key: str, operations: list[Operation], beginning: list[Operation]) -> str:
-    """A history without an order, for a reader."""
+    """Format a non-linearizable history, marking its longest linearizable prefix."""
     first = min(operation.begun for operation in operations)
     lines = [f"{key}: no order explains what clients were told; the longest one takes those marked"]
     for o in sorted(operations, key=lambda o: o.begun):

@@ -1,4 +1,4 @@
-"""What goes wrong when: drawn from a seed, before anything runs, so that a seed always means the same faults. Pure."""
+"""Derives the fault schedule from a seed before the run starts, so that a seed always yields the same faults. Pure."""
 
 import random
 from collections.abc import Sequence
@@ -30,7 +30,7 @@ _MANAGER_ONLY_FAULTS = ("kill manager", "freeze manager", "cut from managers", "
 
 
 class Fault(msgspec.Struct, frozen=True):
-    """`other` is the link's other end, of faults of a link."""
+    """Describes a fault and its time span. For a link fault, `other` is the host at the other end."""
 
     at: float  # seconds after the start
     until: float
@@ -44,7 +44,7 @@ class Fault(msgspec.Struct, frozen=True):
 
 
 def generate_schedule(seed: int, seconds: float, managers: Sequence[str], workers: Sequence[str]) -> list[Fault]:
-    """Faults within `seconds`; a host has one at a time, and mostly one or two hosts have one."""
+    """Return the faults for a run of `seconds`. A host has one fault at a time, and usually only one or two hosts are affected."""
     rng = random.Random(seed)
     found: list[Fault] = []
     now = rng.uniform(0.5, 2)
@@ -62,7 +62,7 @@ def generate_schedule(seed: int, seconds: float, managers: Sequence[str], worker
 
 
 def assert_no_overlap(faults: Sequence[Fault]) -> None:
-    """A host is never asked for two faults at once."""
+    """Assert that no host has two overlapping faults."""
     for host in {fault.host for fault in faults}:
         for before, after in pairwise(sorted((f for f in faults if f.host == host), key=lambda f: f.at)):
             assert before.until < after.at, f"{before} overlaps {after}"

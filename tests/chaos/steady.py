@@ -1,4 +1,4 @@
-"""`python -m tests.chaos.steady --minutes 30`: steady work without faults. No daemon may grow in memory after the first minutes."""
+"""Check that no daemon's memory grows after warm-up under a steady, fault-free workload: `python -m tests.chaos.steady --minutes 30`."""
 
 import argparse
 import signal
@@ -15,12 +15,12 @@ from examples.lab.hosts import Host
 from tests.chaos.load import SimulatedUser
 from tests.harness.lab import ClusterLab, lab
 
-WARMUP_MINUTES = 5.0  # minutes in which memory may grow
-MAX_GROWTH_RATIO = 1.05  # times what it was in the minutes after that, of equal length with the last ones
-SNAPSHOT_INTERVAL = "300"  # entries of the log between two: until there is one, a manager has them in memory
-MEAN_STEP_DELAY = 0.5  # seconds between two steps of one worker, on average
-_SAMPLE_INTERVAL = 10.0  # seconds between two looks
-MemorySamples = dict[str, list[tuple[float, float]]]  # daemon → (minutes since the start, MiB of its own)
+WARMUP_MINUTES = 5.0  # memory may grow during this time
+MAX_GROWTH_RATIO = 1.05  # late median divided by the median just after warm-up
+SNAPSHOT_INTERVAL = "300"  # log entries, which a manager keeps in memory until a snapshot
+MEAN_STEP_DELAY = 0.5  # seconds
+_SAMPLE_INTERVAL = 10.0  # seconds
+MemorySamples = dict[str, list[tuple[float, float]]]  # daemon → (minutes since the start, anonymous RSS in MiB)
 
 
 def main() -> int:
@@ -28,7 +28,7 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=30.0, help="how long people work")
     parser.add_argument("--workers", type=int, default=2, help="how many")
     given = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by a signal"))  # with the lab taken down
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by a signal"))  # so that the lab is torn down
     with lab(managers=1, workers=1) as made:
         made.cluster.ask("swarm", "update", "--snapshot-interval", SNAPSHOT_INTERVAL)
         workers = [SimulatedUser(number, made.hosts) for number in range(given.workers)]
@@ -57,7 +57,7 @@ def _running_workload(workers: list[SimulatedUser]) -> Iterator[None]:
 
 
 def sample_memory(made: ClusterLab, minutes: float) -> MemorySamples:
-    """Each daemon's memory over time; a line for each minute is printed."""
+    """Sample each daemon's memory over time, printing one line per minute."""
     memory: MemorySamples = {}
     began, told = time.monotonic(), 0
     while (passed := (time.monotonic() - began) / 60) < minutes:
@@ -80,7 +80,7 @@ def _daemon_rss(host: Host) -> Iterator[tuple[str, float]]:
 
 
 def describe_growth(daemon: str, values: list[tuple[float, float]]) -> str:
-    """A sentence where the memory of the last minutes is more than that after the first ones; "" elsewhere."""
+    """Return an error message if memory grew too much between the end of warm-up and the end of the run, otherwise ""."""
     last = values[-1][0]
     span = (last - WARMUP_MINUTES) / 4
     early = [size for at, size in values if WARMUP_MINUTES <= at <= WARMUP_MINUTES + span]

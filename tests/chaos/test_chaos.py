@@ -1,4 +1,4 @@
-"""A short run of chaos. More and longer ones: `python -m tests.chaos --help`."""
+"""Runs a short chaos test. For longer runs, see `python -m tests.chaos --help`."""
 
 from pathlib import Path
 

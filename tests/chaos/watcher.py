@@ -1,7 +1,7 @@
-"""What must hold at every look, whichever manager is asked: versions go up, a version is one thing, slots hold one task, a
-term has one leader.
+"""Checks invariants on every poll of any manager: versions never decrease, a version has one content, a slot has one live task,
+and a term has one leader.
 
-A manager answers a look with nothing older than what was acknowledged before it (a barrier), so looks that do not overlap are in order.
+Managers serve reads after a barrier, so polls that do not overlap are ordered.
 """
 
 import json
@@ -20,12 +20,12 @@ POLL_INTERVAL = 0.7
 
 
 class VersionChecker:
-    """What was seen of objects by their versions. Thread-safe; `wrong` collects sentences."""
+    """Checks the observed versions of objects and collects violations in `wrong`. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._contents: dict[tuple[str, int], str] = {}
-        self._newest: dict[str, list[tuple[float, int]]] = defaultdict(list)  # (when the look ended, version)
+        self._newest: dict[str, list[tuple[float, int]]] = defaultdict(list)  # (read end time, version)
         self.wrong: list[str] = []
 
     def sight(self, seen: ObservedObject, begun: float, ended: float) -> None:
@@ -47,14 +47,14 @@ class VersionChecker:
 
 
 class LeaderChecker:
-    """Who led in which term, by what managers say of themselves. `wrong` collects sentences."""
+    """Tracks the leader of each term from the managers' metrics and collects violations in `wrong`."""
 
     def __init__(self) -> None:
         self.by_term: dict[int, str] = {}
         self.wrong: list[str] = []
 
     def look(self, manager: str, metrics: str) -> None:
-        """`metrics`: the manager's page, all of one moment."""
+        """Record the leadership shown by one consistent scrape of a manager's metrics."""
         values = dict(line.rsplit(" ", 1) for line in metrics.splitlines() if line.startswith("shoal_"))
         if float(values.get("shoal_raft_leads", 0)):
             self.led(manager, int(float(values["shoal_raft_term"])))
@@ -66,7 +66,7 @@ class LeaderChecker:
 
 
 class InvariantWatcher:
-    """Looks at all services, tasks and leaders through one manager after another."""
+    """Polls services, tasks and leadership through each manager in turn."""
 
     def __init__(self, managers: list[Host], versions: VersionChecker) -> None:
         self._managers = managers
@@ -105,7 +105,7 @@ class InvariantWatcher:
         self.wrong += slot_violations(services, tasks)
 
     def _step(self, task: dict[str, Any]) -> None:
-        """A task goes forward only, and never to another node. Looks of one thread are in order."""
+        """Check that a task's state only advances and its node never changes. Polls from one thread are ordered."""
         state, node = task["Status"]["State"], task.get("NodeID", "")
         order = TaskState(state).order
         before, was, at = self._states.get(task["ID"], (0, "new", ""))
@@ -117,13 +117,13 @@ class InvariantWatcher:
 
 
 def _persisted_status(status: dict[str, Any]) -> dict[str, Any]:
-    """Without what managers add as they answer: when a task that waits is tried next, which is told until then."""
+    """Return the status without an error that includes the next retry time, which managers add at read time."""
     added = "; next try at " in str(status.get("Err", ""))
     return {key: value for key, value in status.items() if not (added and key == "Err")}
 
 
 def slot_violations(services: list[dict[str, Any]], tasks: list[dict[str, Any]]) -> list[str]:
-    """Slots with more live tasks than one, and one more where the service's update starts first."""
+    """Report the slots with more than one live task, or more than two if the service updates start-first."""
     first = {s["ID"] for s in services if (s["Spec"].get("UpdateConfig") or {}).get("Order") == "start-first"}
     live: dict[tuple[str, int], list[str]] = defaultdict(list)
     for task in tasks:

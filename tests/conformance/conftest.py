@@ -1,4 +1,4 @@
-"""What the suites share."""
+"""Defines the fixtures that the conformance suites share."""
 
 from collections.abc import Iterator
 
@@ -9,6 +9,6 @@ from tests.harness.etcd import stop_shared_etcd
 
 @pytest.fixture(scope="session", autouse=True)
 def shared_etcd() -> Iterator[None]:
-    """The etcd that runs once a test asked for it ends with the session."""
+    """Stop the shared etcd at the end of the session, if a test started it."""
     yield
     stop_shared_etcd()

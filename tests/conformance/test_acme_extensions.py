@@ -1,4 +1,4 @@
-"""Advice when to renew (RFC 9773) and profiles, by a double that knows little else: not every test server has them."""
+"""Tests ACME Renewal Information (RFC 9773) and profiles against a minimal fake, because not every test server supports them."""
 
 import json
 import threading
@@ -21,7 +21,7 @@ PROFILE = "shortlived"
 
 
 class FakeAcmeServer(ThreadingHTTPServer):
-    """`renewal`: when it wants certificates to be renewed. `asked`: for which ones it was, and what orders said."""
+    """Suggests `renewal` as the renewal window, and records the queried certificate IDs and the orders in `asked`."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)

@@ -1,4 +1,4 @@
-"""Orders for certificates, with a real server for ACME."""
+"""Tests certificate orders against Pebble, a real ACME server."""
 
 import asyncio
 import socketserver
@@ -40,7 +40,7 @@ from tests.harness.wait import eventually
 
 
 class ChallengeServer:
-    """A web server that answers the authority's questions as every node does."""
+    """Responds to HTTP-01 challenges, as every node does."""
 
     def __init__(self) -> None:
         self.thumbprint = ""
@@ -80,7 +80,7 @@ def server(web: ChallengeServer, tmp_path_factory: pytest.TempPathFactory) -> It
 def registered_account(server: Pebble) -> AcmeAccount:
     unknown = AcmeAccount(directory=server.directory, key=authority.generate_key(), roots=server.roots)
     url = authority.register_account(unknown, "ops@example.com", *EAB_CREDENTIALS)
-    assert authority.register_account(unknown, "", *EAB_CREDENTIALS) == url  # the key is known by now
+    assert authority.register_account(unknown, "", *EAB_CREDENTIALS) == url  # the key is already registered
     return AcmeAccount(directory=unknown.directory, key=unknown.key, url=url, roots=unknown.roots)
 
 
@@ -136,7 +136,7 @@ def test_non_acme_server_gives_clear_error(account: AcmeAccount, web: ChallengeS
 
 @asynccontextmanager
 async def configured_manager(server: Pebble) -> AsyncIterator[Context]:
-    """A manager's state with a service at shop.example.com, and the settings for this authority."""
+    """Yield a manager context with a service at shop.example.com, configured to use this CA."""
     async with open_store(MemoryLog()) as store:
         await store.commit(bootstrap_changes(store.view(), "node0", ["10.0.0.0/8"]))
         vault = Vault(bytes(32))
@@ -166,7 +166,7 @@ def stored_certificate(context: Context) -> WebCertificate | None:
 
 @asynccontextmanager
 async def running_certifier(context: Context) -> AsyncIterator[None]:
-    """It leads, until the end of the block."""
+    """Run the leader's certificate controller during the block."""
     work = asyncio.create_task(CertificateController(context).run())
     try:
         yield
@@ -185,7 +185,7 @@ async def test_new_leader_resumes_pending_order(
     finish = authority.complete_order
 
     def block_then_fail(*given: Any) -> str:
-        """The leader ends when the order stands, and before it is proved."""
+        """Simulate a leader that stops after creating the order and before completing the challenge."""
         held.wait()
         raise AcmeError("this leader is gone")
 
@@ -198,7 +198,7 @@ async def test_new_leader_resumes_pending_order(
         assert begun is not None
 
         monkeypatch.setattr(authority, "complete_order", finish)
-        monkeypatch.setattr(authority, "create_order", None)  # there is one
+        monkeypatch.setattr(authority, "create_order", None)  # must reuse the existing order
         web.thumbprint = get_web_config(context.store.view()).thumbprint
         async with running_certifier(context):
             await eventually(lambda: bool((one := stored_certificate(context)) and one.chain))
@@ -250,7 +250,7 @@ def test_dns_hook_failure_reports_reason(tmp_path: Path) -> None:
 
 
 class _DnsUpdateHandler(socketserver.BaseRequestHandler):
-    """A DNS server that takes updates signed by the key "shoal", and notes them."""
+    """Accepts and records DNS updates signed with the TSIG key "shoal"."""
 
     seen: ClassVar[list[str]] = []
 
@@ -285,7 +285,7 @@ def test_rfc2136_provider_sends_signed_updates() -> None:
 async def test_renewal_information_triggers_early_renewal(
     server: Pebble, web: ChallengeServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Pebble gives no advice: this one has to revoke what it gave."""
+    """Pebble provides no renewal information, so this simulates a CA that is about to revoke the certificate."""
     monkeypatch.setattr(certifying, "BATCH_DELAY", 0.01)
     monkeypatch.setattr(issuing, "THUMBPRINT_PROPAGATION_DELAY", 0.01)
     async with configured_manager(server) as context:

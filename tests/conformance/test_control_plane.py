@@ -1,5 +1,4 @@
-"""Both ends of the control plane over a real socket: store, loops and dispatcher here, the worker's session there; only the
-containers live in memory."""
+"""Tests the manager's store, loops and dispatcher with a worker session over a real socket. Only containers and networks are fake."""
 
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
@@ -47,7 +46,7 @@ replace = msgspec.structs.replace
 
 
 class FakeNetworks:
-    """A ClusterNetworks that only remembers."""
+    """Records the networks and endpoints that the worker configures."""
 
     shows_clients = True
     taken_ports = own_subnets = ()
@@ -80,7 +79,7 @@ class FakeNetworks:
 
 
 class ControlPlane:
-    """A manager and a worker in one process."""
+    """Runs a manager and a worker in one process."""
 
     def __init__(self, folder: Path, store: StateStore) -> None:
         self.settings = Settings(root=folder / "root", state=folder)

@@ -1,4 +1,4 @@
-"""A manager's side of the session, spoken to over a real socket by a peer that may do as it likes."""
+"""Tests the manager's side of a session over a real socket, using a scripted worker that can violate the protocol."""
 
 import asyncio
 import time
@@ -45,7 +45,7 @@ NOW = datetime(2024, 5, 1, tzinfo=UTC)
 
 
 class ScriptedWorker:
-    """Speaks for a worker, one message at a time."""
+    """Acts as a worker, one message at a time."""
 
     def __init__(self, socket: aiohttp.ClientWebSocketResponse) -> None:
         self.socket = socket
@@ -65,7 +65,7 @@ class ScriptedWorker:
         return str(frame.extra)
 
     async def hello(self, node_id: str = "n1", digest: str = "", knows: Sequence[str] = ()) -> wire.FromManager:
-        """Say Hello; returns the first assignments."""
+        """Perform the handshake and return the first message after the welcome."""
         description = NodeDescription(hostname="box", task_fields=[*knows])
         await self.send(wire.Hello(node_id=node_id, description=description, digest=digest))
         assert isinstance(await self.receive(), wire.Welcome)
@@ -76,7 +76,7 @@ class DispatcherHarness:
     def __init__(self, store: StateStore, dispatcher: Dispatcher, path: Path) -> None:
         self.store = store
         self.dispatcher = dispatcher
-        self.sender: Sender | None = None  # whom the guard found, where it is not the own node
+        self.sender: Sender | None = None  # authenticated peer; None for the local node
         self._path = path
 
     @web.middleware
@@ -223,7 +223,7 @@ async def test_shorter_heartbeat_period_is_sent_immediately(world: DispatcherHar
 async def test_first_assignments_wait_for_read_barrier(
     world: DispatcherHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A manager that is behind would take tasks from the worker that another one gave it."""
+    """A lagging manager would otherwise remove tasks that another manager assigned to the worker."""
     caught_up = asyncio.Event()
     monkeypatch.setattr(world.store, "barrier", caught_up.wait)
     async with world.peer() as peer:

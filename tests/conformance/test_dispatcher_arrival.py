@@ -1,4 +1,4 @@
-"""A node's session that cannot be recorded at once, as while managers elect a leader."""
+"""Tests a session whose registration cannot be committed immediately, as during a leader election."""
 
 import pytest
 

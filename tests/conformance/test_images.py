@@ -1,4 +1,4 @@
-"""What every ImageStore must do (worker/images/base.py), seen through the boundary only."""
+"""Tests the image store contract (worker/images/base.py) through its public interface only."""
 
 import io
 import tarfile

@@ -1,4 +1,4 @@
-"""What every Log promises (manager/store/log.py), and what those promise that keep their entries on disk."""
+"""Tests the log contract (manager/store/log.py) on every implementation, and the durability of the on-disk logs."""
 
 import asyncio
 import errno
@@ -245,7 +245,7 @@ async def test_snapshot_interval_and_retention_are_configurable(tmp_path: Path) 
 
 
 async def test_forced_compaction_prevents_replay_in_raft(tmp_path: Path) -> None:
-    """An earlier release may not know it."""
+    """An earlier release might not be able to decode the entry."""
     log = raft(tmp_path)
     async with log.run(Recorder()):
         index = await log.propose(b"a")
@@ -322,7 +322,7 @@ asyncio.run(main())
 
 
 def write_until_killed(folder: Path, round: int, count: int) -> set[bytes]:
-    """Let a process write until it has told of `count` entries, kill it, and return what it had told."""
+    """Kill a writer process after it acknowledges `count` entries, and return all that it acknowledged."""
     command = [sys.executable, "-c", WRITER_SCRIPT, str(folder), str(round)]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None

@@ -1,4 +1,4 @@
-"""Workers and several managers over mutual TLS: who has the session, who hears of it, and what happens when a manager fails."""
+"""Tests worker sessions with several managers over mutual TLS: session ownership, forwarding and manager failure."""
 
 import asyncio
 import ssl
@@ -40,7 +40,7 @@ ROOT = RootIssuer()
 
 
 class ManagerServer:
-    """One of several managers over the same store; the first leads."""
+    """Runs one of several managers that share a store. The first address is the leader's."""
 
     def __init__(self, name: str, addresses: dict[str, str], store: StateStore) -> None:
         self.name, self.address = name, addresses[name]
@@ -70,7 +70,7 @@ class ManagerServer:
 
 
 class RemoteMembership(FixedMembership):
-    """A worker's place among managers over the network."""
+    """Connects a worker to managers over TCP."""
 
     def __init__(self, node_id: str, managers: Sequence[str]) -> None:
         super().__init__(node_id, Path("/nowhere"))
@@ -115,7 +115,7 @@ class MultiManagerHarness:
         return found.status.state
 
     async def settled(self) -> str:
-        """The manager that has the session, once the task runs."""
+        """Wait until the task runs, and return the manager that holds the session."""
         await eventually(lambda: self.state() is TaskState.RUNNING and len(self.holders()) == 1)
         return self.holders()[0]
 
@@ -168,7 +168,7 @@ async def test_follower_forwards_heartbeats_to_leader(world: MultiManagerHarness
     await world.store.commit([Put(replace(cluster, spec=replace(cluster.spec, dispatcher=dispatcher)))])
     async with world.worker(world.bosses["b"].address):
         assert await world.settled() == "b"
-        # n2 never comes and is down once the grace is over: by then n1 would be too, had the leader not heard of it.
+        # n2 never connects and is marked down after the grace period. n1 would be too if its heartbeats were not forwarded.
         await eventually(
             lambda: [n.id for n in world.store.view().all(Node) if n.status.state == "down"] == ["n2", "a", "b", "c"]
         )
@@ -222,7 +222,7 @@ async def test_cloned_node_identity_is_rejected_and_original_keeps_session(world
 
 
 async def _next_rejection_reason(dispatcher: Dispatcher) -> str:
-    """The reason that the dispatcher gives to the next session which it refuses."""
+    """Return the reason for the next session that the dispatcher rejects."""
     told: asyncio.Future[str] = asyncio.get_running_loop().create_future()
     refuse = dispatcher._refuse
 
@@ -278,13 +278,13 @@ async def test_unresponsive_manager_does_not_block_requests_to_others(
         await world.settled()
         world.host.logs["container-of-t1"] = make_log_lines(1)
         c.others._addresses = lambda: [proxy.address, b.address]
-        for silent in (False, True):  # with an open connection to it, too
+        for silent in (False, True):  # the second pass has an open connection
             proxy.freeze() if silent else None
             async with asyncio.timeout(10):
                 chunk = await anext(c.dispatcher.logs(make_web_task(), wire.LogRequest(id="", task_id="")))
                 assert chunk.lines
                 assert not (await c.dispatcher.check_node_network("n1", wire.NetworkRequest(id=""))).error
-        c.others._addresses = lambda: [proxy.address]  # who may have the session, for all that is known
+        c.others._addresses = lambda: [proxy.address]  # the only candidate for holding the session
         monkeypatch.setattr(managers, "PROBE_TIMEOUTS", RequestTimeout(0.2))
         silent = f"no other manager has a session with it, and the manager at {proxy.address} did not answer in time"
         with pytest.raises(Unavailable, match=silent):

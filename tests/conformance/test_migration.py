@@ -1,4 +1,4 @@
-"""The cluster's state on its way through three logs: Raft, etcd, Raft again, with writers that do not stop for it."""
+"""Tests migration of the cluster state from Raft to etcd and back, under concurrent writes."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ IDS = ("a", "b", "c")
 
 
 class Member:
-    """A manager without its daemon: the store of the log that holds, through all moves."""
+    """Runs a manager's store without the daemon, reopening it on the current backend after each migration."""
 
     def __init__(self, cluster: Cluster, id: str, folder: Path) -> None:
         self.cluster = cluster
@@ -107,7 +107,7 @@ class Cluster:
         )
 
     async def form(self) -> None:
-        """The first founds the group, the others join, and all are nodes of the store."""
+        """Bootstrap the group on the first member, add the others, and store a node for each."""
         for member in self.members:
             member.settings.root.mkdir()
             await member.start()
@@ -125,7 +125,7 @@ class Cluster:
         await first.commit([Put(node) for node in nodes])
 
     async def write(self, member: Member) -> None:
-        """Create configs, each name once, wherever the state lies; whoever gets no answer does not know."""
+        """Create uniquely named configs continuously, recording only the acknowledged ones."""
         while True:
             self._count += 1
             name = f"{member.id}{self._count}"
@@ -145,7 +145,7 @@ class Cluster:
         await eventually(lambda: all(member.serves(store) for member in self.members), timeout=30)
 
     async def check(self) -> None:
-        """Every member has all that was acknowledged, and all come to the same: writes nobody waits for may still land."""
+        """Check that every member has all acknowledged writes and that all converge. Abandoned writes may still commit."""
         for member in self.members:
             assert member.store is not None
             await member.store.barrier()
@@ -196,7 +196,7 @@ async def test_migration_from_raft_to_etcd_and_back_keeps_all_writes(
         assert first.store.view().count(Config) > 300
         versions = [config.version.index for config in first.store.view().all(Config)]
         assert len(set(versions)) == len(versions)
-        # The prefix that was left is not taken again by mistake.
+        # The previously used prefix is not reused by accident.
         status, answer = await first.migrate(etcd_store(), str(tmp_path))
         assert status == 409
         assert "is used in etcd already" in answer
@@ -210,7 +210,7 @@ async def test_migration_from_raft_to_etcd_and_back_keeps_all_writes(
 async def test_manager_offline_during_migration_finds_new_backend(
     tmp_path: Path, etcd_store: Callable[[], str]
 ) -> None:
-    """From etcd, by the entry that ended the log, however long ago that was."""
+    """The final entry of the etcd log names the new backend, however long ago the migration was."""
     async with running_cluster(tmp_path, IDS) as cluster:
         first, _, late = cluster.members
         await cluster.move(first, etcd_store(), str(tmp_path))
@@ -228,7 +228,7 @@ async def test_manager_offline_during_migration_finds_new_backend(
 async def test_migration_resumes_after_crash_at_each_step(
     tmp_path: Path, etcd_store: Callable[[], str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The managers die after the old log's end, before the new log is filled, and before the place is noted."""
+    """The manager crashes after the old log is closed: first before seeding the new log, then before recording the new backend."""
     from manager.etcd import seeding
     from manager.migration import following
 

@@ -1,4 +1,4 @@
-"""Managers that ask to become members, over mutual TLS."""
+"""Tests how managers join a Raft group over mutual TLS."""
 
 import asyncio
 import shutil
@@ -45,9 +45,9 @@ async def test_manager_can_join_through_any_member(group: RaftGroup, network: Tl
     await start_member(group, network, "b")
     await join(group, network, "b", "a")
     await start_member(group, network, "c")
-    await join(group, network, "c", "b")  # which does not lead, and says who does
+    await join(group, network, "c", "b")  # b is a follower and redirects to the leader
     assert [(m.id, m.voter) for m in group.logs["a"].members()] == [("a", True), ("b", True), ("c", True)]
-    await join(group, network, "c")  # is so already: nobody need be asked
+    await join(group, network, "c")  # already a member, so no request is needed
     await group.write("c", b"x")
 
 
@@ -55,7 +55,7 @@ async def test_joining_manager_gets_snapshot_after_forced_compaction(group: Raft
     await start_member(group, network, "a", joins=False)
     await group.write("a", b"x")
     group.logs["a"].force_compaction()
-    await eventually(lambda: group.logs["a"]._require_node()._core.state.log.offset > 0)  # it begins behind a snapshot
+    await eventually(lambda: group.logs["a"]._require_node()._core.state.log.offset > 0)  # the log is compacted
     await start_member(group, network, "b")
     await join(group, network, "b", "a")
     assert group.machines["b"].restored > 0
@@ -85,7 +85,7 @@ async def test_manager_with_lost_disk_rejoins_as_new_incarnation(group: RaftGrou
 
 
 async def test_closed_connections_to_leader_trigger_election(tmp_path: Path, network: TlsNetwork) -> None:
-    """Elections by silence would take a minute here."""
+    """The election timeout is one minute here, so only the closed connections can trigger the election."""
     patient = replace(OPTIONS, tick=0.1, core=Settings(election=600, heartbeat=1))
     group = RaftGroup(tmp_path, network, patient)
     await group.begin("a", "b", "c")

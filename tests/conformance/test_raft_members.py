@@ -1,4 +1,4 @@
-"""Managers that come and go while the group works: real time and disks, over function calls and over mutual TLS."""
+"""Tests Raft membership changes and failures in real time on real disks, over in-process calls and over mutual TLS."""
 
 import asyncio
 import shutil
@@ -39,7 +39,7 @@ def numbered_entries(name: str, count: int) -> list[bytes]:
 
 async def test_group_grows_from_one_to_three_and_replicates_all_entries(group: RaftGroup) -> None:
     await group.start("a")
-    await group.write("a", *numbered_entries("early", 50))  # by now the log was cut: the others need a snapshot
+    await group.write("a", *numbered_entries("early", 50))  # compacts the log, so new members need a snapshot
     await group.join("b")
     await group.join("c")
     await group.write("c", *numbered_entries("late", 10))
@@ -58,7 +58,7 @@ async def test_group_grows_from_one_to_three_and_replicates_all_entries(group: R
 async def test_follower_forwards_many_large_concurrent_proposals(
     group: RaftGroup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(peers, "MAX_FRAME_BYTES", 4 << 20)  # of a frame
+    monkeypatch.setattr(peers, "MAX_FRAME_BYTES", 4 << 20)  # frame size limit
     await group.begin("a", "b")
     [follower] = await group.others()
     await group.write(follower, *(b"%d" % n + bytes(1 << 19) for n in range(16)))
@@ -71,7 +71,7 @@ async def test_large_entries_trigger_early_snapshot_and_compaction(
 ) -> None:
     monkeypatch.setattr(compactor, "SNAPSHOT_LOG_BYTES", 1 << 20)
     await group.begin("a", "b")
-    for n in range(10):  # fewer than make a snapshot worth while by their number
+    for n in range(10):  # too few entries to trigger a snapshot by count
         await group.write("a", b"%d" % n + bytes(1 << 18))
     await eventually(lambda: all(log.stats().snapshot > 0 for log in group.logs.values()))
     assert all(log._require_node()._core.state.log.offset > 0 for log in group.logs.values())
@@ -137,7 +137,7 @@ async def test_removing_follower_is_idempotent(group: RaftGroup) -> None:
 async def test_leader_transfers_leadership_before_removal(group: RaftGroup) -> None:
     await group.begin("a", "b", "c")
     new = "a"
-    while new == "a":  # another election may make it the leader again
+    while new == "a":  # a later election may make it the leader again
         with pytest.raises(Unavailable, match="the new leader can remove it"):
             await group.logs["a"].remove("a")
         new = await group.leader()
@@ -231,7 +231,7 @@ async def test_force_new_cluster_keeps_data_and_ignores_former_members(group: Ra
     assert log.is_leader()
     assert sorted(group.machines["c"].data) == sorted(numbered_entries("acknowledged", 30))
     assert [(m.id, m.voter) for m in log.members()] == [("c", True)]
-    # The former others come back, and must not lead it astray.
+    # The former members return and must not disrupt the new cluster.
     network.cut = set()
     await group.leader("a", "b")
     await group.write("c", *numbered_entries("alone", 30))
@@ -266,7 +266,7 @@ async def test_member_reports_raft_stats(group: RaftGroup) -> None:
     await eventually(lambda: group.logs["a"].stats().snapshot > 0 and group.logs["a"].stats().snapshot_bytes > 0)
 
 
-# -- what other implementations got wrong
+# -- bugs found in other Raft implementations
 
 
 async def test_group_survives_kill_and_restart_of_each_member(group: RaftGroup) -> None:
@@ -276,7 +276,7 @@ async def test_group_survives_kill_and_restart_of_each_member(group: RaftGroup) 
         await group.kill(id)
         rest = [other for other in ("a", "b", "c") if other != id]
         leader = await group.leader(*rest)
-        entries = numbered_entries(f"without {id}", 30)  # enough for a snapshot: whoever comes back needs it
+        entries = numbered_entries(f"without {id}", 30)  # enough that the returning member needs a snapshot
         await group.write(next(other for other in rest if other != leader), *entries)
         acknowledged += entries
         await group.start(id)
@@ -285,7 +285,7 @@ async def test_group_survives_kill_and_restart_of_each_member(group: RaftGroup) 
 
 
 async def test_new_leader_commits_after_leader_is_killed(group: RaftGroup) -> None:
-    """Again and again, until no quorum is left (raftos never committed again)."""
+    """Leaders are killed until the quorum is lost. (raftos never committed again after losing a leader.)"""
     await group.begin("a", "b", "c", "d")
     for _ in range(2):
         old = await group.leader()

@@ -1,4 +1,4 @@
-"""Three members as they run in managers: real time and disks, only the network between them is a function call."""
+"""Tests three Raft nodes in real time on real disks. Only the network is simulated."""
 
 import asyncio
 import threading
@@ -20,12 +20,12 @@ from tests.harness.wait import eventually
 
 replace = msgspec.structs.replace
 IDS = ("a", "b", "c")
-MAX_DISK_STALL = 60.0  # seconds at most
+MAX_DISK_STALL = 60.0  # seconds
 OPTIONS = RaftOptions(tick=0.005, patience=400, snapshot_every=20, keep=5, core=Settings(election=20, heartbeat=4))
 
 
 class Network:
-    """Carries messages between the members that are up and not cut off; also the transport of each."""
+    """Acts as every member's transport, delivering messages between running members that are not partitioned."""
 
     def __init__(self) -> None:
         self.nodes: dict[str, RaftNode] = {}
@@ -80,7 +80,7 @@ class Group:
         return self._running[id][1]
 
     async def leader(self, but: str = "") -> str:
-        """Whoever leads of those that are up and not cut off, `but` for one."""
+        """Wait for and return the leader among the reachable members, excluding `but`."""
         reachable = {id: node for id, node in self.network.nodes.items() if id not in {*self.network.cut, but}}
         await eventually(lambda: any(node.is_leader() for node in reachable.values()))
         return next(id for id, node in reachable.items() if node.is_leader())
@@ -138,7 +138,7 @@ async def test_leader_only_proposal_is_rejected_on_follower(group: Group) -> Non
 
 
 async def propose_via_leader(group: Group, data: bytes, but: str = "") -> None:
-    """Propose by whoever leads; a busy machine elects anew at any time."""
+    """Propose through the current leader, with retries because a busy machine can trigger an election at any time."""
     while True:
         try:
             await group.network.nodes[await group.leader(but)].propose(data, leading=True)
@@ -174,7 +174,7 @@ async def test_group_survives_leader_stop_and_old_leader_catches_up_by_snapshot(
     new = await group.leader()
     for round in range(5):
         await propose_entries(group, new, 60, lambda n, round=round: f"later {round} {n}")  # type: ignore[misc]
-    await eventually(lambda: group.network.nodes[new]._core.state.log.offset > 10)  # what the old one lacks is cut off
+    await eventually(lambda: group.network.nodes[new]._core.state.log.offset > 10)  # the old leader needs a snapshot
     group.start(old)
     await group.equal()
     assert len(group.machines[old].data) == 305

@@ -1,4 +1,4 @@
-"""The real transport between two members: who may speak, and what happens on bad lines."""
+"""Tests the real Raft transport between two members: authentication, ordering and connection failures."""
 
 import asyncio
 import threading
@@ -32,12 +32,12 @@ def make_heartbeat(number: int, sender: str = "a", to: str = "b") -> Heartbeat:
 
 
 class TransportPair:
-    """a and b with incarnations 1 and 2; `got` is what arrived at each."""
+    """Connects members a and b, with incarnations 1 and 2. `got` holds the messages that each received."""
 
     def __init__(self, network: TlsNetwork) -> None:
         self.network = network
         self.got: dict[str, list[Message]] = {"a": [], "b": []}
-        self.lost: list[str] = []  # of whom b lost sight
+        self.lost: list[str] = []  # peers that b reported as disconnected
         addresses = {id: network.address(id) for id in "ab"}
         self.config = Config(frozenset("ab"), addresses=addresses, incarnations={"a": "1", "b": "2"})
         self.a, self.b = network.transport("a"), network.transport("b")
@@ -58,7 +58,7 @@ async def network() -> AsyncIterator[TlsNetwork]:
 @pytest.fixture
 async def pair(network: TlsNetwork, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[TransportPair]:
     for module in (connection, peers):
-        monkeypatch.setattr(module, "CONNECT", 30.0)  # what waits for a connection is dropped when that takes too long
+        monkeypatch.setattr(module, "CONNECT", 30.0)  # a connect timeout would drop queued messages
     made = TransportPair(network)
     async with (
         made.a.run("1", made.got["a"].append, [].append),
@@ -77,7 +77,7 @@ async def test_messages_arrive_in_order(pair: TransportPair) -> None:
 
 async def test_member_can_reply_to_unconfigured_peer_after_handshake(pair: TransportPair) -> None:
     await pair.connected()
-    pair.b.send(make_heartbeat(1, "b", "a"))  # b was never told of any member
+    pair.b.send(make_heartbeat(1, "b", "a"))  # b has no member configuration
     await eventually(lambda: pair.got["a"] == [make_heartbeat(1, "b", "a")])
 
 
@@ -98,7 +98,7 @@ async def test_messages_for_another_incarnation_are_rejected(pair: TransportPair
     pair.a.update_members(pair.config)
 
     def resend_and_check() -> bool:
-        pair.a.send(make_heartbeat(2))  # what waits while the refusal arrives is dropped
+        pair.a.send(make_heartbeat(2))  # messages queued when the rejection arrives are dropped
         return make_heartbeat(2) in pair.got["b"]
 
     await eventually(resend_and_check)
@@ -122,7 +122,7 @@ async def test_a_queue_is_bounded_and_drops_the_oldest(pair: TransportPair, monk
     monkeypatch.setattr(connection, "MAX_QUEUED_MESSAGES", 10)
     await pair.connected()
     for number in range(30):
-        pair.a.send(make_heartbeat(number))  # no turn of the loop in between
+        pair.a.send(make_heartbeat(number))  # without yielding to the event loop
     await eventually(lambda: len(pair.got["b"]) == 10)
     assert pair.got["b"] == [make_heartbeat(number) for number in range(20, 30)]
     assert pair.a.stats.dropped == 20
@@ -182,13 +182,13 @@ async def test_snapshot_to_unreachable_peer_raises_unavailable(pair: TransportPa
         await pair.a.send_snapshot(make_snapshot_message(), iter([b"x"]))
 
 
-# -- by hand
+# -- raw protocol
 
 
 async def send_raw_frames(
     network: TlsNetwork, hello: Hello, *frames: bytes, tls: Tls | None = None
 ) -> aiohttp.WSMessage:
-    """Say `hello` and `frames` to b as `a`; what comes back after the welcome, or in its place."""
+    """Send `hello` and `frames` to b as member a. Return the message that follows the welcome or replaces it."""
     context = (tls or network.tls["a"]).client
     url = f"https://{network.address('b')}{STREAM_PATH}"
     async with (
@@ -223,7 +223,7 @@ async def test_certificate_from_unknown_ca_fails_handshake(pair: TransportPair) 
 
 
 async def test_protocol_version_negotiation(pair: TransportPair) -> None:
-    """The highest that both know is spoken; who knows none of ours is told to upgrade step by step."""
+    """Peers use the highest common version. A peer with none in common gets an error that asks it to upgrade step by step."""
     unknown = encode(["Gossip", "a", "b", 3, {"what": "news"}])
     newer = Hello("a", "1", "", "b", "2", protocol=PROTOCOL_VERSION + 3, oldest=MIN_PROTOCOL_VERSION)
     asking = asyncio.ensure_future(

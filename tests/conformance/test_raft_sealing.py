@@ -1,4 +1,4 @@
-"""The log at rest with keys: nothing in the clear, all crash tests as without, and keys that change."""
+"""Tests encryption of the Raft log at rest: confidentiality, crash recovery and key rotation."""
 
 import os
 import shutil
@@ -33,7 +33,7 @@ async def run_and_propose(log: RaftLog, *entries: bytes) -> Recorder:
 
 
 def read_all_files(folder: Path) -> bytes:
-    """All that lies in files; those that vanish meanwhile are gone anyway."""
+    """Return the concatenated contents of all files, skipping any that are deleted during the scan."""
     found = b""
     for path in sorted(folder.rglob("*.*")):
         with suppress(FileNotFoundError):
@@ -53,7 +53,7 @@ async def test_no_plaintext_is_written_to_disk(tmp_path: Path, every: int) -> No
 
 
 async def test_identical_entries_have_different_ciphertext(tmp_path: Path) -> None:
-    """Neither in one segment, nor in two that were written alike."""
+    """Ciphertext repeats neither within a segment nor between two identically written logs."""
     for folder in ("a", "b"):
         await run_and_propose(make_log(tmp_path / folder, NEW), *[bytes(64)] * 3)
     for path in (last_segment(tmp_path / "a"), last_segment(tmp_path / "b")):

@@ -1,4 +1,4 @@
-"""What every OCI runtime has to do for us, through conmon: life, streams, limits, recovery, no traces."""
+"""Tests every OCI runtime through conmon: lifecycle, streams, limits, recovery and cleanup."""
 
 import asyncio
 import os
@@ -18,7 +18,7 @@ from worker.runtime.conmon import ConmonRuntime
 from worker.runtime.faults import StartFailed
 
 pytestmark = pytest.mark.parametrize("shop", installed_runtimes(), indirect=True)
-# Waits for its terminal's size: resizing is the monitor's work, done some time after it was told.
+# Waits for the terminal size, because conmon applies a resize asynchronously.
 WAIT_FOR_TTY_SIZE = 'until [ "$(stty size 2>&1)" = "{}" ]; do sleep 0.01; done; echo sized $(tty)'
 
 
@@ -141,7 +141,7 @@ async def test_limits_can_be_updated_while_running(shop: RuntimeHarness) -> None
     assert (await shop.runtime.stats("c"))["memory_stats"]["limit"] == 20 << 20
     await shop.runtime.update("c", {"memory": {"limit": 40 << 20}, "pids": {"limit": 20}})
     count = Cgroup(f"{shop.settings.cgroup_root}/c").controller_dir("pids") / "pids.current"
-    await eventually(lambda: count.read_text() == "1\n")  # until its program has begun, runc's own threads count
+    await eventually(lambda: count.read_text() == "1\n")  # runc's threads count until it execs
     got = await shop.runtime.stats("c")
     assert (got["memory_stats"]["limit"], got["pids_stats"]["limit"]) == (40 << 20, 20)
     assert got["pids_stats"]["current"] == 1
@@ -234,7 +234,7 @@ async def test_deleting_running_container_requires_force(shop: RuntimeHarness) -
 
 
 async def restarted_runtime(shop: RuntimeHarness) -> ConmonRuntime:
-    """What a daemon that starts after this one has: no memory, the same folders."""
+    """Return a new runtime on the same directories, as after a daemon restart."""
     runtime = ConmonRuntime(shop.settings)
     await runtime.start_up()
     return runtime

@@ -1,4 +1,4 @@
-"""A whole session over a real WebSocket on a UNIX socket, with a manager that follows a script and containers in memory."""
+"""Tests the worker's side of a session over a WebSocket on a UNIX socket, with a scripted manager and in-memory containers."""
 
 import asyncio
 import time
@@ -28,7 +28,7 @@ TIMEOUT = 5.0  # seconds
 
 
 class FakeNetworks:
-    """A ClusterNetworks that writes down what it is told."""
+    """Records the networks and endpoints that the worker configures."""
 
     shows_clients = True
     taken_ports = own_subnets = ()
@@ -64,7 +64,7 @@ class FakeNetworks:
 
 
 class ScriptedManager:
-    """The manager's end of one session."""
+    """Acts as the manager's end of one session."""
 
     def __init__(self, socket: web.WebSocketResponse, hello: Hello) -> None:
         self.socket = socket
@@ -95,7 +95,7 @@ class ScriptedManager:
 
 
 class SessionHarness:
-    """One worker whose daemon can be restarted, and a manager that tests speak for."""
+    """Provides a restartable worker and a manager that the test controls."""
 
     def __init__(self, folder: Path) -> None:
         self.settings = Settings(root=folder / "root", state=folder)

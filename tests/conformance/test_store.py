@@ -1,4 +1,4 @@
-"""What every Store promises (manager/store/base.py), over each Log."""
+"""Tests the store contract (manager/store/base.py) on every log implementation."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable

@@ -1,4 +1,4 @@
-"""What every implementation of Volumes must do (worker/volumes/base.py); the local driver with real mounts."""
+"""Tests the volume contract (worker/volumes/base.py) on the local driver, with real mounts."""
 
 import os
 import shutil
@@ -34,7 +34,7 @@ async def volumes(root: Path) -> AsyncIterator[LocalVolumes]:
 
 
 async def restarted_driver(root: Path) -> LocalVolumes:
-    """What a new daemon makes of the same folder."""
+    """Return a new driver on the same directory, as after a daemon restart."""
     made = LocalVolumes(Settings(root=root), EventBus())
     await made.start_up()
     return made

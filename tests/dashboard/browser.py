@@ -1,4 +1,4 @@
-"""Chromium on the dashboard's page, and what the page must never do."""
+"""Launches Chromium and checks every dashboard page for script errors and requests to other hosts."""
 
 import shutil
 from collections.abc import Callable, Iterator
@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 from playwright.sync_api import Browser, BrowserContext, ConsoleMessage, Page, expect, sync_playwright
 
-# A browser for tests asks nobody but the page's server.
+# The browser must contact only the dashboard's server.
 CHROMIUM_FLAGS = [
     "--headless",
     "--disable-gpu",
@@ -33,7 +33,7 @@ def chromium() -> Iterator[Browser]:
 
 def _collect_errors(context: BrowserContext, host: str, faults: list[str]) -> None:
     def on_console_message(message: ConsoleMessage) -> None:
-        # An answer that is an error is for the page to show, and so is a server that is away; the browser notes each.
+        # The browser logs error responses and failed connections, but the page is expected to handle those.
         if message.type == "error" and not message.text.startswith(
             ("Failed to load resource", "WebSocket connection to")
         ):
@@ -51,7 +51,10 @@ def _foreign_request_errors(url: str, host: str) -> list[str]:
 
 @contextmanager
 def checked_pages(browser: Browser) -> Iterator[PageOpener]:
-    """Opens addresses, each in a profile of its own. Afterwards none may have asked another host, broken the server's policy or thrown."""
+    """Yield a function that opens a URL in a fresh browser context.
+
+    On exit, fail if any page contacted another host, violated the content security policy or threw an exception.
+    """
     faults: list[str] = []
     contexts = []
 
@@ -74,7 +77,7 @@ def checked_pages(browser: Browser) -> Iterator[PageOpener]:
 
 
 def navigate(page: Page, *parts: str) -> None:
-    """To another page of the dashboard, without loading it again."""
+    """Navigate to another dashboard page without reloading."""
     path = "/".join(parts)
     page.evaluate("hash => { location.hash = hash }", f"#/{path}")
     expect(page.locator("nav a[aria-current]")).to_have_attribute("href", f"#/{path.partition('/')[0]}")

@@ -1,4 +1,4 @@
-"""Chromium, and the page before a server that invents a cluster or before a real one."""
+"""Provides fixtures that open the dashboard in Chromium, against a mock server or a real node."""
 
 import asyncio
 import threading
@@ -13,7 +13,7 @@ from tests.dashboard.mock import DASHBOARD_DIST, MockDashboardServer, generate_c
 from tests.dashboard.real import DESKTOP, open_dashboard, open_route
 from tests.harness.daemon import Daemon
 
-expect.set_options(timeout=90_000)  # what must come about, also on a busy machine
+expect.set_options(timeout=90_000)  # long enough for a busy machine
 
 
 @pytest.fixture(scope="session")
@@ -31,14 +31,14 @@ def visit(browser: Browser) -> Iterator[PageOpener]:
 
 @pytest.fixture(scope="module")
 def opened(shoald: Daemon, browser: Browser) -> Iterator[Page]:
-    """`shoal dashboard` of the module's node, as its user sees it."""
+    """Open `shoal dashboard` for the module's node."""
     with open_dashboard(browser, shoald) as made:
         yield made
 
 
 @pytest.fixture
 def page(opened: Page, request: pytest.FixtureRequest) -> Page:
-    """The same at the module's PLACE, as if it had just been opened."""
+    """Reset the shared page and reload it at the route in the test module's PLACE."""
     opened.set_viewport_size(DESKTOP)
     opened.emulate_media(color_scheme="light")
     open_route(opened, request.module.PLACE, fresh=True)
@@ -46,7 +46,7 @@ def page(opened: Page, request: pytest.FixtureRequest) -> Page:
 
 
 class MockServerThread:
-    """A mock server in a thread of its own."""
+    """Runs a mock server in a separate thread."""
 
     def __init__(self, mock: MockDashboardServer) -> None:
         self.mock = mock
@@ -80,7 +80,7 @@ class MockServerThread:
             self._runner = None
 
     def do(self, action: Callable[[], object]) -> None:
-        """On the server's loop."""
+        """Run `action` on the server's event loop."""
 
         async def run() -> None:
             action()
@@ -96,7 +96,7 @@ class MockServerThread:
 
 @pytest.fixture
 def serve() -> Iterator[Callable[..., MockServerThread]]:
-    """Serves an invented cluster with so many tasks."""
+    """Provide a function that serves a generated cluster with the given number of tasks."""
     made: list[MockServerThread] = []
 
     def start(tasks: int, **options: object) -> MockServerThread:

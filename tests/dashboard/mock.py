@@ -1,6 +1,6 @@
-"""A server that answers as the dashboard's page expects, with an invented cluster of any size and no Shoal behind it.
+"""Serves the dashboard's API from a generated cluster of any size, without a Shoal daemon.
 
-`python -m tests.dashboard.mock --tasks 10000` serves the page that `npm run build` made, for work on the page itself.
+For frontend work, `python -m tests.dashboard.mock --tasks 10000` serves the output of `npm run build`.
 """
 
 import argparse
@@ -23,7 +23,7 @@ STACKS = ["shop", "blog", "billing", "intranet"]
 
 
 def generate_cluster(tasks, nodes=None, seed=1):
-    """A cluster as the first line of the watch tells it, with a few things wrong."""
+    """Generate a cluster with a few failures, in the format of the watch stream's first line."""
     rng = random.Random(seed)
     now = int(time.time())
     count = nodes or max(3, min(200, tasks // 50))
@@ -96,7 +96,7 @@ def generate_cluster(tasks, nodes=None, seed=1):
 
 
 def generate_routes(cluster):
-    """The services' web addresses as the API has them: one waits for its certificate, one gets none, and one node leads to none."""
+    """Return the services' routes in API format, including a pending certificate, a failed one and a node with a port conflict."""
     now = datetime.now(UTC)
     taken = {"host-3": "nginx has port 443"}
     found = []
@@ -128,7 +128,9 @@ def generate_routes(cluster):
 
 
 def generate_volumes(cluster):
-    """Of the first services: one with copies, one that moves, one whose node is away, one with data of an earlier home."""
+    """Return volumes for the first services: backed up, moving, with a down primary, with data from a former primary, and with a
+    replication error.
+    """
     now, hosts = datetime.now(UTC), cluster["nodes"]
     states = [
         {"BackedUp": (now - timedelta(hours=3)).isoformat(), "Target": "offsite"},
@@ -157,13 +159,13 @@ def generate_volumes(cluster):
 
 
 class MockDashboardServer:
-    """Serves one invented cluster. Tests change it by `change`, and cut all streams by `cut`."""
+    """Serves one generated cluster. Tests modify it with `change` and close all watch streams with `cut`."""
 
     def __init__(self, cluster):
         self.cluster = cluster
         self.revision = 1
-        self.streams = set()  # a queue of lines for each watcher; None ends it
-        self.token = None  # where one must log in: what opens the door
+        self.streams = set()  # one queue of lines per watcher; None closes the stream
+        self.token = None  # if set, required for login
         self.tickets = tickets.TicketStore()
         self.role = "admin"
 
@@ -241,7 +243,7 @@ class MockDashboardServer:
         self.streams.add(queue)
         line = {"type": "all", "revision": self.revision, **self.cluster}
         try:
-            with contextlib.suppress(ConnectionError):  # the page has gone
+            with contextlib.suppress(ConnectionError):  # the browser disconnected
                 while line is not None:
                     await response.write(json.dumps(line).encode() + b"\n")
                     line = await queue.get()
@@ -266,7 +268,7 @@ class MockDashboardServer:
     async def _usage(self, request):
         response = http.create_stream_response(request, headers={"Content-Type": "application/x-ndjson"})
         await response.prepare(request)
-        with contextlib.suppress(ConnectionError):  # the page has gone
+        with contextlib.suppress(ConnectionError):  # the browser disconnected
             while True:
                 await response.write(json.dumps(self._used()).encode() + b"\n")
                 await asyncio.sleep(3)
@@ -297,7 +299,7 @@ class MockDashboardServer:
 
 
 async def _simulate_task_failures(mock):
-    """Lets one task after another fail and start again, so that the page has something to show."""
+    """Fail and restart random tasks continuously, so that the page shows activity."""
     while True:
         task = random.choice([task for task in mock.cluster["tasks"] if task["state"] == "running"])
         now = int(time.time())

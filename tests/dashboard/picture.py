@@ -1,4 +1,4 @@
-"""The pictures of the dashboard in the manual: `dashboard/picture` takes them of a lab with an invented shop (shop.yaml)."""
+"""Takes the manual's dashboard screenshots from a lab that runs a sample stack (shop.yaml). Run it with `dashboard/picture`."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -29,12 +29,12 @@ IMAGES = (
 )
 VIEWPORT = {"width": 1180, "height": 620}
 TIMEOUT = 180_000  # ms
-CHART_WARMUP = 60_000  # ms: for curves that show something
+CHART_WARMUP = 60_000  # ms, so that the charts have data
 
 
 @contextmanager
 def shop_cluster(name: str, managers: int, workers: int) -> Iterator[Lab]:
-    """A cluster with the shop's stack."""
+    """Start a lab cluster and deploy the sample stack."""
     lab = Lab.up(Folder.named(name), Blueprint(managers=managers, workers=workers))
     try:
         Cluster(lab.hosts).form()
@@ -52,7 +52,7 @@ def shop_cluster(name: str, managers: int, workers: int) -> Iterator[Lab]:
 
 
 def take_screenshots(page: Page) -> None:
-    """What is wrong and where everything runs; and a log of the whole stack."""
+    """Take screenshots of the overview and of the stack's logs."""
     page.set_viewport_size(VIEWPORT)
     open_route(page, "services")
     expect(page.get_by_role("row").filter(has_text="running")).to_have_count(8, timeout=TIMEOUT)

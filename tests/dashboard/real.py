@@ -1,4 +1,4 @@
-"""The dashboard of a real node, as its user opens it."""
+"""Opens the dashboard of a real node the way a user does."""
 
 import os
 import subprocess
@@ -19,7 +19,7 @@ XSS_PAYLOAD = "<b>bold</b><img src=x onerror=window.broken=1><script>window.brok
 
 @contextmanager
 def running_node(*flags: str) -> Iterator[tuple[Daemon, Services]]:
-    """One that has the image of the services."""
+    """Start a daemon with the busybox image loaded."""
     with daemon(*flags) as made:
         made.docker("load", "-i", str(busybox_archive()))
         services = Services(made)
@@ -29,7 +29,7 @@ def running_node(*flags: str) -> Iterator[tuple[Daemon, Services]]:
 
 @contextmanager
 def _dashboard(shoald: Daemon) -> Iterator[str]:
-    """`shoal dashboard`: the address for one browser."""
+    """Run `shoal dashboard` and yield its single-use URL."""
     command = [sys.executable, "-m", "shoal", "-H", shoald.url, "dashboard", "--no-browser"]
     environment = {**os.environ, "PYTHONUNBUFFERED": "1"}
     process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=REPO, env=environment)
@@ -44,7 +44,7 @@ def _dashboard(shoald: Daemon) -> Iterator[str]:
 
 @contextmanager
 def open_dashboard(browser: Browser, shoald: Daemon) -> Iterator[Page]:
-    """Whatever was done there, no markup of users has become a part of the page."""
+    """Open the dashboard. On exit, assert that no user-supplied markup was executed."""
     with _dashboard(shoald) as address, checked_pages(browser) as visit:
         page = visit(address, viewport=DESKTOP, permissions=["clipboard-read", "clipboard-write"])
         expect(page.locator("main h1")).to_be_visible()
@@ -53,7 +53,7 @@ def open_dashboard(browser: Browser, shoald: Daemon) -> Iterator[Page]:
 
 
 def open_route(page: Page, place: str, *, fresh: bool = False) -> None:
-    """To a page by its address behind the #/. `fresh`: nothing is left of what was done there."""
+    """Navigate to the route `#/place`. With `fresh`, reload to discard the page's state."""
     page.evaluate("hash => { location.hash = hash }", f"#/{place}")
     if fresh:
         page.reload()

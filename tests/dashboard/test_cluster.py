@@ -1,4 +1,4 @@
-"""Each action of the page on a real cluster: what the managers then have, and how the page follows without being loaded again."""
+"""Tests each dashboard action on a real cluster, checking the managers' state and that the page updates without a reload."""
 
 import re
 
@@ -17,7 +17,7 @@ from tests.harness.wait import until
 
 @pytest.fixture(scope="module")
 def cluster():
-    """A manager and a worker, both with the image of the services."""
+    """Start a manager and a worker, both with the busybox image."""
     with daemon_cluster(1, 1) as made:
         for one in made.daemons:
             one.docker("load", "-i", str(busybox_archive()))
@@ -47,7 +47,7 @@ def desired_replicas(services, name):
 
 
 def test_overview_lists_failures_first_with_reason(page, services):
-    """The reason holds markup: it is what the user told the container to run."""
+    """The reason contains markup from the user's command, which must be escaped."""
     navigate(page, "")
     expect(page.get_by_role("heading", name="All is well")).to_be_visible()
     expect(page.locator(".overview-box")).to_have_count(2)
@@ -75,7 +75,7 @@ def test_scaling(page, services):
 
 
 def test_approving_an_update(cluster, page, services):
-    """Both versions stand side by side before that."""
+    """The page compares both versions before approval."""
     id = services.create("web", "--replicas", "2", "--update-monitor", "100ms")
     services.until_running("web", 2)
     cluster[0].shoal("service", "update", "--update-canary", "1", "--env-add", "V=2", "web")
@@ -130,7 +130,7 @@ def test_registry_credentials_list_tracks_login_and_logout(cluster, page):
 
 
 def test_updating_and_rolling_back(page, services):
-    """One sees what changes before."""
+    """The dialog previews the changes."""
     id = services.create("web", "--env", "MODE=fast", "--env", "KEPT=1")
     navigate(page, "services", id)
     button(page, "Update").click()
@@ -156,7 +156,7 @@ def test_updating_and_rolling_back(page, services):
 
 
 def test_all_settings_are_shown_and_kept(page, services):
-    """A service has more than the form: what that does not know stays."""
+    """An update preserves the service fields that the form does not cover."""
     id = services.create_of(
         {"Env": ["A=1"], "Ulimits": [{"Name": "nofile", "Soft": 5, "Hard": 6}], "Hostname": "www"}, Name="web"
     )
@@ -215,7 +215,7 @@ def test_standalone_container_logs_stop_start_and_remove(page, cluster):
 
 
 def test_update_to_missing_image_shows_error(page, services):
-    """No registry has it: the tag stays as it was written, and the page shows why no task runs."""
+    """No registry has the image, so the tag stays as entered and the page shows why no task runs."""
     id = services.create("web")
     navigate(page, "services", id)
     button(page, "Update").click()
@@ -250,7 +250,7 @@ def test_task_page_shows_slot_history(page, services):
 
 
 def test_events_of_tasks_on_other_nodes(page, cluster, services):
-    """Health checks are none."""
+    """Health check execs are not listed."""
     worker = cluster.node_id(cluster[1])
     services.create("web", "--constraint", f"node.id=={worker}", "--health-cmd", "true", "--health-interval", "100ms")
     services.until_running("web", 1)
@@ -264,7 +264,6 @@ def test_events_of_tasks_on_other_nodes(page, cluster, services):
 
 
 def test_pause_drain_and_activate_node(page, cluster, services):
-    """Paused, drained and active again; its tasks move."""
     worker = cluster.node_id(cluster[1])
     services.create("web", "--replicas", "4")
     navigate(page, "nodes", worker)
@@ -329,7 +328,6 @@ def test_add_test_and_remove_notification_receiver(page, cluster):
 
 
 def test_stack_rollback_and_removal(page, cluster, services, tmp_path):
-    """Its revisions, what going back changes, and its end."""
     file = tmp_path / "compose.yaml"
     for mode in ("one", "two"):
         file.write_text(

@@ -1,4 +1,4 @@
-"""Planning and deploying compose files by the page, in Chromium on a real node."""
+"""Tests planning and deploying compose files from the dashboard, in Chromium on a real node."""
 
 from collections.abc import Iterator
 
@@ -23,7 +23,7 @@ INVALID_COMPOSE_FILE = """services:
     networks: [nowhere]
 """
 
-PLACE = "deploy"  # where the fixture `page` is
+PLACE = "deploy"  # initial route of the `page` fixture
 
 
 @pytest.fixture(scope="module")

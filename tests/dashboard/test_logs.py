@@ -1,4 +1,4 @@
-"""The page of logs, in Chromium on a real node."""
+"""Tests the logs page, in Chromium on a real node."""
 
 import re
 from collections.abc import Iterator
@@ -25,7 +25,7 @@ echo '{"level":"error","msg":"no answer of <b>db</b>","status":500}'
 echo '{"level":"info","msg":"served","status":200}'
 sleep 100000"""
 
-PLACE = "logs"  # where the fixture `page` is
+PLACE = "logs"  # initial route of the `page` fixture
 
 
 @pytest.fixture(scope="module")
@@ -45,7 +45,7 @@ def shoald() -> Iterator[Daemon]:
 
 
 def rendered_counters(page: Page, name: str) -> list[int]:
-    """What the task with this name has counted, as far as it is in sight."""
+    """Return the counter values in the rendered log lines of the named task."""
     texts = page.locator(".logs-line", has=page.locator(".logs-task", has_text=name)).all_inner_texts()
     return [int(found[1]) for text in texts if (found := re.search(r"count (\d+)", text))]
 

@@ -1,4 +1,4 @@
-"""Pages that show what is: events, images, the network's doctor. In Chromium on a real node."""
+"""Tests the events, images and doctor pages, in Chromium on a real node."""
 
 import json
 from collections.abc import Iterator
@@ -25,7 +25,7 @@ def shoald() -> Iterator[Daemon]:
         for tag in ("1.0", "2.0"):
             made.docker("tag", "busybox", f"{REGISTRY}/team/app:{tag}")
             made.docker("push", "--quiet", f"{REGISTRY}/team/app:{tag}")
-        services.create("web", "--publish", "8080:80")  # which brings the ingress network's bridge
+        services.create("web", "--publish", "8080:80")  # creates the ingress bridge
         services.until_running("web", 1)
         yield made
 
@@ -75,7 +75,7 @@ def test_registry_tags_can_be_listed_removed_and_pruned(shoald: Daemon, page: Pa
     button(page, "Free space").click()
     dialog.get_by_role("checkbox").check()
     dialog.get_by_role("button", name="Remove").click()
-    expect(page.get_by_text("Removed 0 images and 0 layers")).to_be_visible()  # what has just come stays
+    expect(page.get_by_text("Removed 0 images and 0 layers")).to_be_visible()  # recently pushed content is kept
 
 
 def test_doctor_finds_and_repairs_downed_bridge(shoald: Daemon, page: Page) -> None:

@@ -1,4 +1,4 @@
-"""The page before a server that invents a cluster: what a real one cannot be made to do, or not so large."""
+"""Tests the dashboard against a mock server, for states and sizes that are impractical on a real cluster."""
 
 import re
 from pathlib import Path
@@ -39,7 +39,7 @@ XSS_PAYLOAD = "<img src=x onerror='window.broken=true'><b>bold</b>"
 
 
 def test_dashboard_handles_10_000_tasks(visit, serve):
-    """All are in sight at a glance, lists draw what is seen, and a change arrives without a question."""
+    """The overview shows the whole cluster, lists render only the visible rows, and changes arrive without polling."""
     served = serve(10_000)
     page = visit(served.address)
     expect(page.locator(".overview-box")).to_have_count(200)
@@ -57,7 +57,8 @@ def test_dashboard_handles_10_000_tasks(visit, serve):
     page.keyboard.type("web.3 host")
     expect(table.locator("tbody a").first).to_have_text(re.compile(r"web\.3"))
     asked = []
-    page.on("request", lambda request: asked.extend([request.url] * (request.resource_type == "fetch")))  # not an icon
+    # ignores icons
+    page.on("request", lambda request: asked.extend([request.url] * (request.resource_type == "fetch")))
     task = next(task for task in served.mock.cluster["tasks"] if task["service"] == "service0000" and task["slot"] == 3)
     failed = task | {"state": "failed", "error": "exit code 42", "desired": "shutdown"}
     served.do(lambda: served.mock.change(tasks=[failed]))
@@ -66,7 +67,7 @@ def test_dashboard_handles_10_000_tasks(visit, serve):
 
 
 def test_lost_connection_is_shown_and_recovers(visit, serve):
-    """The page says that it is old, keeps what it knows, and is right again by itself."""
+    """The page shows a notice, keeps its stale data, and recovers automatically."""
     served = serve(30)
     page = visit(served.address)
     expect(page.get_by_text("3 nodes")).to_be_visible()
@@ -92,7 +93,7 @@ def test_lists_show_states_at_every_width(visit, serve, width):
     expect(page.get_by_text("Nothing matches")).to_be_visible()
 
 
-# Where each page is at the moment in which its title comes.
+# Records each page's scroll position at the moment its title appears.
 _RECORD_SCROLL_POSITIONS = """() => {
   const title = () => document.querySelector("h1").textContent;
   let last = title();
@@ -109,7 +110,7 @@ def test_navigation_resets_scroll_and_back_restores_it(visit, serve):
     expect(page.locator("tbody a").first).to_be_visible()
     page.evaluate("scrollTo(0, 6000)")
     page.evaluate(_RECORD_SCROLL_POSITIONS)
-    row = page.locator('tr[aria-rowindex="155"] a').first  # one in sight: which is the last changes with each scroll
+    row = page.locator('tr[aria-rowindex="155"] a').first  # a fixed row, as the last rendered one varies
     expect(row).to_be_in_viewport(ratio=1)
     name = row.inner_text()
     row.click()
@@ -122,7 +123,6 @@ def test_navigation_resets_scroll_and_back_restores_it(visit, serve):
 
 
 def test_user_supplied_text_is_escaped(visit, serve):
-    """Whatever is a name or a reason in the cluster."""
     served = serve(12)
     for kind, field in (
         ("nodes", "name"),
@@ -145,7 +145,7 @@ def test_user_supplied_text_is_escaped(visit, serve):
 
 
 def test_buttons_match_role_permissions(visit, serve):
-    """Who may change one stack is offered nothing that the server would refuse."""
+    """A user limited to one stack sees no action that the server would reject."""
     served = serve(12)
     served.mock.token, served.mock.role = "secret", "deploy"
     page = visit(served.address)
@@ -178,7 +178,7 @@ def test_expired_session_shows_login(visit, serve):
 
 
 def test_keyboard_only_navigation(visit, serve):
-    """Over the navigation, into a list, to a dialog and back."""
+    """Skip the navigation, search a list, then open and close a dialog."""
     served = serve(12)
     page = visit(f"{served.address}#/services")
     expect(page.locator("tbody a").first).to_be_visible()
@@ -222,7 +222,7 @@ def test_command_palette_navigates_by_name(visit, serve):
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 def test_pages_fit_phone_width_and_have_enough_contrast(visit, serve, scheme):
-    """At 360 pixels nothing sticks out at the side, and each text has contrast enough."""
+    """Nothing overflows horizontally at 360 pixels, and all text has sufficient contrast."""
     served = serve(60)
     page = visit(served.address, color_scheme=scheme, **PHONE)
     found = {}

@@ -1,4 +1,4 @@
-"""People sign in by a real OpenID Connect provider, at the page and for the command line."""
+"""Tests sign-in through a real OpenID Connect provider, from the dashboard and from the CLI."""
 
 import json
 import os
@@ -38,7 +38,7 @@ def _provider(shoald: Daemon) -> Iterator[None]:
 
 
 def _approve(page: Page, name: str = "") -> None:
-    """On the provider's pages."""
+    """Grant consent on the provider's pages, logging in first if `name` is given."""
     if name:
         page.locator("[name=login]").fill(name)
         page.locator("[name=password]").fill("any")
@@ -75,7 +75,7 @@ def test_oidc_sign_in_from_dashboard_and_cli(browser: Browser, tmp_path: Path) -
 
 
 def _check_cli_login(shoald: Daemon, page: Page, folder: Path) -> None:
-    """`shoal login`, whose browser is the page's."""
+    """Run `shoal login`, completing the browser flow in `page`."""
     authority = folder / "ca.pem"
     authority.write_text(shoald.docker("swarm", "ca"))
     server = f"tcp://{shoald.address}:2376"

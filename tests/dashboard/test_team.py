@@ -1,4 +1,4 @@
-"""`shoald --dashboard` in a user's browser: who is logged in there, and that nothing of it goes to the host's other ports."""
+"""Tests token login to `shoald --dashboard`. The token must not be in a cookie, which would reach the host's other ports."""
 
 from contextlib import closing
 from pathlib import Path
@@ -26,7 +26,8 @@ def test_token_is_scoped_to_its_browser_tab(browser: Browser, tmp_path: Path) ->
         there = browser.browser_type.launch(executable_path=program, args=CHROMIUM_FLAGS)
         with closing(there), checked_pages(there) as visit:
             page = visit(address, ignore_https_errors=True)
-            page.context.add_cookies([{"name": "shoal_token", "value": token, "url": host}])  # of an earlier release
+            # set by an earlier release
+            page.context.add_cookies([{"name": "shoal_token", "value": token, "url": host}])
             page.reload()
             field = page.get_by_label("Your token")
             expect(field).to_be_focused()

@@ -1,4 +1,4 @@
-"""Terminals in tasks' containers, in Chromium on a real node."""
+"""Tests terminals in task containers, in Chromium on a real node."""
 
 import re
 from collections.abc import Iterator
@@ -11,7 +11,7 @@ from tests.harness.daemon import Daemon
 from tests.harness.services import Services
 from tests.harness.wait import until
 
-PLACE = "terminal"  # where the fixture `page` is
+PLACE = "terminal"  # initial route of the `page` fixture
 
 
 @pytest.fixture(scope="module")
@@ -66,7 +66,7 @@ def test_copy_and_paste_shortcuts(page: Page) -> None:
     page.keyboard.press("Control+c")
     assert page.evaluate("() => navigator.clipboard.readText()") == "something"
     type_command(page, "cat >/dev/null")
-    page.keyboard.press("Control+c")  # without a selection it is the program's
+    page.keyboard.press("Control+c")  # with no selection, this interrupts the process
     type_command(page, "clear")
     page.keyboard.type("echo pasted-")
     page.keyboard.press("Control+v")

@@ -1,4 +1,4 @@
-"""Web addresses in Chromium, on a real node with a server for certificates: from the first address to a new certificate."""
+"""Tests routes and their certificates, in Chromium on a real node with an ACME server."""
 
 import subprocess
 from collections.abc import Iterator
@@ -14,7 +14,7 @@ from tests.harness.pebble import Pebble, pebble
 from tests.harness.services import WEB, Services
 from tests.harness.wait import until
 
-PLACE = "web"  # where the fixture `page` is
+PLACE = "web"  # initial route of the `page` fixture
 PATH = "/shoal/v1/cluster/web"
 HOST = "shop.example.com"
 
@@ -46,7 +46,7 @@ def authority(shoald: Daemon, tmp_path: Path) -> Iterator[Pebble]:
 
 
 def send_requests(shoald: Daemon) -> None:
-    """A few requests, as people's browsers send them."""
+    """Send 20 HTTPS requests to the route."""
     command = ["curl", "-sk", "--max-time", "10", "--connect-to", "::127.0.0.1:", *[f"https://{HOST}/"] * 20]
     subprocess.run(shoald.inside(*command), stdout=subprocess.DEVNULL, check=False)
 
@@ -97,7 +97,7 @@ def test_route_shows_certificate_and_traffic_and_can_be_renewed(
 
 
 def test_proxy_port_conflict_is_shown_until_resolved(made: tuple[Daemon, Services], page: Page) -> None:
-    """The page says so by itself, and what to do."""
+    """The page shows the conflict and its remedy without a reload."""
     shoald, services = made
     script = "import http.server as h; h.HTTPServer(('127.0.0.1', 443), h.BaseHTTPRequestHandler).serve_forever()"
     other = subprocess.Popen(shoald.inside("python3", "-c", script), stderr=subprocess.DEVNULL)

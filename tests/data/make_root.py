@@ -1,7 +1,8 @@
-"""Stores one of everything on a node, as the version that runs this does: `python tests/data/make_root.py VERSION`.
+"""Generates stored-data fixtures with one object of every kind: `python tests/data/make_root.py VERSION`.
 
-tests/integration/test_stored_data.py opens it with every later version. Run it from a checkout of the release, and keep what it writes:
-root-VERSION.tar.xz (<root> after a power cut) and backup-VERSION (`shoal cluster backup`, sealed by "words").
+tests/integration/test_stored_data.py opens them with every later version. Run this from a checkout of the release, and commit its
+output: root-VERSION.tar.xz (the daemon's root directory) and backup-VERSION (from `shoal cluster backup`, with the passphrase
+"words").
 """
 
 import io
@@ -21,7 +22,7 @@ from tests.harness.images import archive, layer  # noqa: E402
 
 
 def compile_tiny_binary() -> bytes:
-    """A static program of some kilobytes that says "stored words" and waits."""
+    """Compile a tiny static binary that prints "stored words" and waits."""
     target = Path("/dev/shm") / f"tiny-{os.getpid()}"
     flags = ["-nostdlib", "-static", "-Os", "-s", "-fno-asynchronous-unwind-tables", "-Wl,--build-id=none"]
     subprocess.run(["gcc", *flags, "-o", target, HERE / "tiny.c"], check=True)
@@ -87,7 +88,7 @@ def main(version: str) -> None:
                "node.labels.zone==b", "--no-resolve-image", "tiny")  # fmt: skip
         cluster.until_running("web", 2)
         docker("service", "update", "--detach", "--label-add", "changed=yes", "web")
-        docker("swarm", "update", "--autolock=true")  # a sealed log, and a snapshot
+        docker("swarm", "update", "--autolock=true")  # produces an encrypted log and a snapshot
         docker("swarm", "update", "--autolock=false", "--task-history-limit", "3")
         words = folder.path / "words"
         words.write_text("words")

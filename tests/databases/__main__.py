@@ -1,6 +1,6 @@
-"""`python -m tests.databases --copies 100 --moves 100`: databases under load, whose volumes are copied, lost, moved and restored.
+"""Test replication, failover, moves and restores of database volumes under load: `python -m tests.databases --copies 100 --moves 100`.
 
-As root, with Debian's postgresql and redis-server. The hosts' logs are kept where it fails.
+Requires root and Debian's postgresql and redis-server. Host logs are kept on failure.
 """
 
 import argparse
@@ -32,7 +32,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1, help="which faults")
     parser.add_argument("--disk", type=Path, default=Path("/var/tmp"), help="a folder on a real disk")
     given = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by a signal"))  # with the lab taken down
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by a signal"))  # so that the lab is torn down
     began = time.monotonic()
 
     def log_progress(text: str) -> None:

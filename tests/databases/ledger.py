@@ -1,4 +1,4 @@
-"""What the banks (inside/bank.py) wrote down: whether each start found all that it had to find. Pure, but for reading."""
+"""Reads the ledgers of tests/databases/inside/bank.py and checks that no start lost data that it should have kept."""
 
 from __future__ import annotations
 
@@ -13,8 +13,10 @@ from tests.databases.inside.bank import CLIENTS, INITIAL_BALANCE
 
 
 class LedgerEntry(msgspec.Struct, frozen=True):
-    """What a start found (with `counts`), an acknowledged transfer (with `count`), why a run failed, or its end. `run`: when it began, as
-    text."""
+    """Records the state at startup (`counts`), an acknowledged transfer (`count`), an error or a shutdown.
+
+    `run` is the start time of the process, as text.
+    """
 
     run: str
     at: float
@@ -29,21 +31,21 @@ class LedgerEntry(msgspec.Struct, frozen=True):
 
 
 class Promotion(NamedTuple):
-    """A copy became the volume `at` this time, with all that was there when it was `taken`."""
+    """Records that a replica was promoted at time `at`, with the data as of time `taken`."""
 
     at: float
     taken: float
 
 
 def read_ledger(path: Path) -> list[LedgerEntry]:
-    """The last line may still be on its way."""
+    """Read all complete lines. The last line may still be being written."""
     decoder = msgspec.json.Decoder(LedgerEntry)
     lines = path.read_bytes().split(b"\n")[:-1] if path.exists() else []
     return [decoder.decode(line) for line in lines]
 
 
 def read_last_entry(path: Path) -> list[LedgerEntry]:
-    """The last whole line, if any: those who wait look often, and ledgers are long."""
+    """Return the last complete line, if any. Only the tail is read, because callers poll and ledgers are long."""
     if not path.exists():
         return []
     with path.open("rb") as file:
@@ -52,7 +54,7 @@ def read_last_entry(path: Path) -> list[LedgerEntry]:
 
 
 def downtimes(lines: Iterable[LedgerEntry]) -> Iterator[float]:
-    """For how many seconds the program did not run, each time that it was ended and started again."""
+    """Yield the seconds between each clean shutdown and the next start."""
     ended = 0.0
     for line in lines:
         if line.ended:
@@ -63,14 +65,16 @@ def downtimes(lines: Iterable[LedgerEntry]) -> Iterator[float]:
 
 
 class LedgerChecker:
-    """`wrong`: what is not as it has to be: sums, transfers that are missing, and two that wrote at once.
-    `setbacks`: how many starts lacked transfers, as they may after a loss."""
+    """Checks a ledger, collecting wrong totals, missing transfers and concurrent writers in `wrong`.
+
+    `setbacks` counts the starts that lacked acknowledged transfers, which is allowed after a failover.
+    """
 
     def __init__(self, lines: Iterable[LedgerEntry], takeovers: Sequence[Promotion] = ()) -> None:
         self.wrong: list[str] = []
         self.setbacks = 0
         self._takeovers = takeovers
-        self._acknowledged: list[LedgerEntry] = []  # without what was lost with a home
+        self._acknowledged: list[LedgerEntry] = []  # excludes transfers lost in a failover
         self._accounts = 0
         self._run, self._since, self._last = "", 0.0, 0.0
         for line in lines:
@@ -93,7 +97,7 @@ class LedgerChecker:
             self._acknowledged.append(line)
 
     def missing(self, found: LedgerEntry, limit: float) -> Iterator[str]:
-        """What a start did not find of all that was acknowledged up to this moment."""
+        """Yield an error for wrong totals in `found`, and for missing transfers that were acknowledged by time `limit`."""
         assert found.counts is not None
         if not found.whole or (found.accounts, found.money) != (self._accounts, self._accounts * INITIAL_BALANCE):
             yield f"the start at {found.at:.3f} found {found.money} on {found.accounts} accounts, whole: {found.whole}"

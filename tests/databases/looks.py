@@ -1,4 +1,4 @@
-"""Copies as they lie on their hosts: each database is started from a copy of that, beside the cluster."""
+"""Verifies replicas by copying each from its host and starting the database on it, outside the cluster."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ class ReplicaChecker:
         self._seen: set[str] = set()
 
     def new(self) -> int:
-        """How many copies were started that had not been looked at. Raises AssertionError where one is wrong."""
+        """Verify all replicas not checked before and return their number. Raises AssertionError if one is invalid."""
         return sum(self._look(name, place) for name in self._world.names for place in self._places(name))
 
     def _places(self, name: str) -> Iterator[Path]:
         for host in self._world.made.hosts:
-            with suppress(LabError):  # it is off
+            with suppress(LabError):  # the host is powered off
                 yield host.root / _REPLICAS_DIR / volume_name(name)
 
     def _look(self, name: str, place: Path) -> bool:
@@ -41,7 +41,7 @@ class ReplicaChecker:
         if not kept or kept["id"] in self._seen:
             return False
         with self._taken(place / "data") as folder:
-            if folder is None or _read_replica_metadata(place) != kept:  # it became another one meanwhile
+            if folder is None or _read_replica_metadata(place) != kept:  # the replica changed during the copy
                 return False
             self._seen.add(kept["id"])
             found = self._start(name, folder)
@@ -50,7 +50,7 @@ class ReplicaChecker:
         return True
 
     def start(self, name: str, data: Path) -> LedgerEntry:
-        """What the database finds in a folder of a host that nobody writes to. Raises LabError where the host went off."""
+        """Start the database on a copy of an idle host directory and return its state. Raises LabError if the host is powered off."""
         with self._taken(data) as folder:
             if folder is None:
                 raise LabError(f"{data} cannot be read")
@@ -84,7 +84,7 @@ class ReplicaChecker:
 
 
 def _read_replica_metadata(place: Path) -> dict[str, Any]:
-    """What it says of itself; nothing where it is not complete, or changes just now."""
+    """Return the replica's metadata, or {} if the replica is incomplete or being updated."""
     try:
         if [*place.glob("run-*/commit.json")]:
             return {}

@@ -1,4 +1,4 @@
-"""Rounds in which volumes go to other hosts, or come back from backups, while something fails. Each one says how many did."""
+"""Runs rounds of replication, failover, moves and restores while injecting faults. Each round returns how many operations it completed."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ T = TypeVar("T")
 ProgressLogger = Callable[[str], None]
 HOST_LOSS_FAULTS = ("power cut", "cut off", "cut off, out", "kill shoald and cut off")
 FAULTS = ("power cut", "cut off", "kill shoald", "kill manager", "restart", "full disk", "lossy")
-_RECOVERY_TIMEOUT = 180.0  # seconds for what has to come about once nothing is wrong any more
-_FAULT_INTERVAL = 20.0  # seconds between faults that come one after another
+_RECOVERY_TIMEOUT = 180.0  # seconds
+_FAULT_INTERVAL = 20.0  # seconds between consecutive faults
 _BACKUP_TARGET = "spare"
 
 
@@ -41,12 +41,12 @@ class RoundRunner:
         self.leaders: list[str] = []
 
     def copies(self) -> int:
-        """As they come, each minute or so, while something fails."""
+        """Inject a fault, then wait for new periodic replicas and verify them."""
         self._disturb()
         return until(self._looks.new, "there are new copies", timeout=_RECOVERY_TIMEOUT)
 
     def losses(self) -> int:
-        """A host is lost, as far as the cluster can know, and all of its volumes go on from their copies."""
+        """Take down or isolate the primary of the most volumes, and wait until they all fail over."""
         world, wait = self._world, self._made.cluster.until
         host = Counter(one["Home"] for one in world.volumes().values()).most_common(1)[0][0]
         names = [name for name, one in world.volumes().items() if one["Home"] == host]
@@ -62,7 +62,7 @@ class RoundRunner:
         return len(names)
 
     def moves(self) -> int:
-        """All volumes move at once, and meanwhile something fails for a moment."""
+        """Move all volumes concurrently while injecting a brief fault."""
         world, wait = self._world, self._made.cluster.until
         hosts = [host.name for host in self._made.hosts]
         goals = {
@@ -77,13 +77,12 @@ class RoundRunner:
         return sum(world.volumes()[name]["Home"] == goal for name, goal in goals.items())
 
     def _move(self, name: str, goal: str) -> bool:
-        """Managers hear late that a full disk has room again, and refuse until then. Raises LabError."""
+        """Request a move. Raises LabError, for example until the managers learn that a full disk has free space again."""
         self._made.managers[0].shoal("volume", "move", "--detach", volume_name(name), goal)
         return True
 
     def restores(self) -> int:
-        """Each volume is saved, and what is restored of it has all that was there. Meanwhile one thing fails after another: a command
-        may fail then, and is given again."""
+        """Back up, restore and verify each volume while injecting faults. Commands that fail are retried."""
         with self._disturbed():
             for name in self._world.names:
                 self._restore(name)
@@ -95,7 +94,7 @@ class RoundRunner:
         self._again(lambda: home.shoal("volume", "backup", volume_name(name), "--to", _BACKUP_TARGET, "--quiet"))
 
         def restore() -> None:
-            """A volume that is there has to be whole, also after a command that failed."""
+            """Restore unless the volume exists. An existing volume must be complete, even if the command failed."""
             if new not in (one["Name"] for one in call_host_api(home, "/volumes")["Volumes"]):
                 home.shoal("volume", "restore", volume_name(name), "--from", _BACKUP_TARGET, "--to", new, "--quiet")
 
@@ -106,7 +105,7 @@ class RoundRunner:
         self._again(lambda: home.docker("volume", "rm", "--force", new))
 
     def _again(self, step: Callable[[], T]) -> T:
-        """Until it does not fail."""
+        """Retry `step` until it succeeds."""
         results: list[T] = []
 
         def attempt() -> bool:
@@ -139,7 +138,7 @@ class RoundRunner:
             faults.result()
 
     def _disturb(self) -> None:
-        """Something fails for a moment, more often on the leader's host than on another."""
+        """Inject one brief fault, favoring the leader's host."""
         if self._kinds:
             hosts = [*(host.name for host in self._made.hosts), self._leader()]
             what, host = self._random.choice(self._kinds), self._random.choice(hosts)
@@ -148,7 +147,7 @@ class RoundRunner:
             self._faults.play([Fault(at, at + self._random.uniform(1, 8), what, host)], lambda: True)
 
     def _leader(self) -> str:
-        """The last one that was seen."""
+        """Return the most recently observed leader."""
         with suppress(LabError):
             if [name := self._made.cluster.leader().name] != self.leaders[-1:]:
                 self.leaders.append(name)
@@ -160,7 +159,7 @@ class RoundRunner:
         self._faults.begin(Fault(0, 0, what, host))
 
     def settle(self) -> None:
-        """Nothing is wrong any more, and everything is as it has to be. Raises AssertionError, LabError."""
+        """Revert all faults, wait for recovery and check the ledgers. Raises AssertionError or LabError."""
         self._faults.heal()
         self._world.settle(_RECOVERY_TIMEOUT)
         self._world.judge()

@@ -1,4 +1,4 @@
-"""A cluster whose services are banks (inside/bank.py) on volumes with copies, each host with a file system of its own on the real disk."""
+"""Runs banks (tests/databases/inside/bank.py) on replicated volumes, in a lab where each host has a separate file system on a real disk."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from tests.harness.api import request_raw
 from tests.harness.lab import ClusterLab, call_host_api, lab
 
 PROJECT = "bank"
-FAILOVER_AFTER = 30  # seconds that a home may be silent
-_BASE_DISK_SIZE, _DISK_PER_DATABASE = 2 << 30, 200 << 20  # bytes; for each database, with what is set aside of it
+FAILOVER_AFTER = 30  # seconds
+_BASE_DISK_SIZE, _DISK_PER_DATABASE = 2 << 30, 200 << 20  # bytes; the latter includes data set aside after failovers
 _BANK_PACKAGE_DIR = "tests/databases/inside"
 BANK_COMMAND = ("/usr/bin/python3", "-B", "-m", "tests.databases.inside.bank")
 _HOST_MOUNTS = [folder for folder in ("/usr", "/lib", "/lib64", "/etc/passwd", "/etc/group") if Path(folder).exists()]
@@ -27,7 +27,7 @@ _PROMOTION_LOG_MESSAGE = '"a copy is the volume now"'
 
 
 class BankCluster:
-    """`names`: of the services; each one's volume is called `volume(name)`. `folder`: what all hosts see."""
+    """Manages the bank services in `names`, each with the volume `volume_name(name)`. All hosts share `folder`."""
 
     def __init__(self, made: ClusterLab, folder: Path, names: Sequence[str], accounts: int, pace: float) -> None:
         self.made = made
@@ -59,10 +59,10 @@ class BankCluster:
 
     binds = (f"{REPO}/{_BANK_PACKAGE_DIR}:/{_BANK_PACKAGE_DIR}:ro", *(f"{place}:{place}:ro" for place in _HOST_MOUNTS))
 
-    # What the cluster says
+    # Cluster state
 
     def volumes(self) -> dict[str, dict[str, Any]]:
-        """By service."""
+        """Return the volumes, keyed by service name."""
         found = self.made.cluster.first(lambda host: call_host_api(host, "/shoal/v1/cluster/volumes", timeout=5))
         return {name: one for one in found for name in self.names if one["Name"] == volume_name(name)}
 
@@ -70,34 +70,34 @@ class BankCluster:
         return self.made.host(self.volumes()[name]["Home"])
 
     def has_copy(self, name: str, *, without: str = "", since: float = 0.0) -> bool:
-        """One that was taken since then, on another host than this one."""
+        """Return whether a host other than `without` has a replica taken after `since`."""
         copies = self.volumes()[name]["Copies"]
         return any(
             copy["Taken"] and _parse_timestamp(copy["Taken"]) > since and copy["Node"] != without for copy in copies
         )
 
-    # What the banks wrote
+    # Ledgers
 
     def ledger(self, name: str) -> list[LedgerEntry]:
         return read_ledger(self.folder / "ledger" / name)
 
     def works(self, name: str, since: float) -> bool:
-        """Whether it has moved money since then."""
+        """Return whether the bank has completed a transfer after `since`."""
         return any(line.at > since and line.count for line in read_last_entry(self.folder / "ledger" / name))
 
     def started(self, name: str) -> float:
-        """When it did so last."""
+        """Return the time of the bank's latest start."""
         return max((line.at for line in self.ledger(name) if line.counts is not None), default=0.0)
 
     def settle(self, timeout: float = 120) -> None:
-        """Every host is there, and every bank works."""
+        """Wait until every node is ready and every bank is completing transfers."""
         since, cluster = time.time(), self.made.cluster
         cluster.until_ready(timeout=timeout)
         for name in self.names:
             cluster.until(lambda name=name: self.works(name, since), f"{name} works", timeout=timeout)  # type: ignore[misc]
 
     def stood_still(self) -> dict[str, float]:
-        """For which part of the time containers did for copies, by host and volume, since its daemon runs."""
+        """Return the fraction of daemon uptime for which containers were frozen for replication, per host and volume."""
         found = {}
         for host in self.made.hosts:
             said = request_raw(Path(host.url.removeprefix("unix://")), "/metrics")[1].decode()
@@ -107,7 +107,7 @@ class BankCluster:
         return found
 
     def judge(self) -> None:
-        """Raises AssertionError with what is wrong in any ledger."""
+        """Raise AssertionError listing the violations in all ledgers, if any."""
         found = [f"{name}: {one}" for name in self.names for one in self.history(name).wrong]
         assert not found, "\n".join(found)
 
@@ -118,7 +118,7 @@ class BankCluster:
         return [stop for name in self.names for stop in downtimes(self.ledger(name))]
 
     def takeovers(self, name: str) -> list[Promotion]:
-        """As the hosts' logs say."""
+        """Return the replica promotions recorded in the hosts' logs."""
         logs = (host.log.read_text(errors="replace").splitlines() for host in self.made.hosts)
         lines = (json.loads(line) for log in logs for line in log if _PROMOTION_LOG_MESSAGE in line)
         return sorted(
@@ -142,7 +142,7 @@ def _parse_timestamp(moment: str) -> float:
 
 @contextmanager
 def bank_cluster(disk: Path, names: Sequence[str], accounts: int, pace: float) -> Iterator[BankCluster]:
-    """`disk`: a folder on a real disk, for the hosts' files and the ledgers."""
+    """Start a lab and deploy the banks. `disk` is a directory on a real disk, for the hosts' files and the ledgers."""
     with (
         TemporaryDirectory(dir=disk, prefix="shoal-banks-") as folder,
         lab(3, 0, disk=_BASE_DISK_SIZE + (_DISK_PER_DATABASE + 4000 * accounts) * len(names), disks=str(disk)) as made,

@@ -1,7 +1,6 @@
-"""A root file system of a Debian release with its own packages, made once, and a machine in it: a process whose file system, processes and
-network are its own.
+"""Builds and caches a Debian root file system, and runs commands in it with separate mount, PID and network namespaces.
 
-The kernel is this machine's. Without an init there is no systemd: its unit is only checked.
+The kernel is the host's. systemd does not run, so its unit is only verified.
 """
 
 import os
@@ -19,10 +18,10 @@ from tests.harness.netns import Host
 REPO = Path(__file__).resolve().parents[2]
 CACHE = Path("/var/tmp/shoal-distributions")
 SHOAL_BIN = "/opt/shoal/bin"
-_PACKAGES = "busybox-static,ca-certificates,python3-venv,systemd"  # all else `shoald setup` has to bring
+_PACKAGES = "busybox-static,ca-certificates,python3-venv,systemd"  # `shoald setup` must install the rest
 _WHEELS = "opt/wheels"
 
-# The machine's first process: a writable layer over the root, which goes with it.
+# PID 1 of the machine. It mounts a temporary writable overlay on the root file system.
 _INIT_SCRIPT = """
 set -e
 mount --make-rprivate /
@@ -44,7 +43,7 @@ exec sleep infinity
 
 
 def ensure_rootfs(suite: str) -> Path:
-    """The release's root with an installed wheel and what `shoald setup` brings; made where there is none, in some minutes."""
+    """Return the release's root file system with Shoal installed and set up. Building it takes a few minutes if it is not cached."""
     root = CACHE / suite
     if root.exists():
         return root
@@ -62,7 +61,7 @@ def ensure_rootfs(suite: str) -> Path:
 
 
 def install(root: Path) -> None:
-    """This tree's wheel, with the dependencies that the root has not got yet, for the root's own Python; and what `shoald setup` brings."""
+    """Install this checkout's wheel and any missing dependencies for the root's Python, then run `shoald setup`."""
     wheels = root / _WHEELS
     for old in wheels.glob("shoal-*"):
         old.unlink()
@@ -94,7 +93,7 @@ def pack_installed_files(wheel: Path, archive: Path) -> None:
 
 
 class Machine:
-    """Commands run as root, with Shoal's programs on the PATH."""
+    """Runs commands as root, with Shoal's executables on the PATH."""
 
     def __init__(self, pid: int) -> None:
         self._enter = [
@@ -117,7 +116,7 @@ class Machine:
 
 @contextmanager
 def machine(root: Path, host: Host) -> Iterator[Machine]:
-    """In the host's network namespace. All its processes end with it."""
+    """Start a machine in the network namespace of `host`. All its processes are killed on exit."""
     command = ["nsenter", f"--net={host.inside}", "--", "unshare", "--mount", "--pid", "--fork", "--kill-child"]
     holder = subprocess.Popen([*command, "sh", "-c", _INIT_SCRIPT, "sh", str(root)], stdout=subprocess.PIPE)
     try:

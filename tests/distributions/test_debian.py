@@ -1,4 +1,4 @@
-"""The wheel on Debian 13: installed by one command, and all that people do first works there."""
+"""Tests that the wheel installs on Debian 13 with one command and that the getting-started steps work."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -24,7 +24,7 @@ STACK = 'services: {web: {image: "localhost:5000/web", ports: ["8081:80"]}}\n'
 
 @pytest.fixture(scope="module")
 def root() -> Path:
-    """Made before the test is in a network without registries of packages."""
+    """Build the root file system before the test enters a network namespace that cannot reach package registries."""
     made = debian.ensure_rootfs("trixie")
     debian.install(made)
     return made

@@ -1,1 +1,1 @@
-"""What tests share: daemons in network namespaces of their own, images made in place, looks at what a machine still holds."""
+"""Provides shared test infrastructure: daemons in separate network namespaces, generated images, fake servers and leak checks."""

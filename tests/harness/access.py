@@ -1,6 +1,6 @@
-"""The manager's TLS port with all of its routes, and the table of docs/reference/ports.md that says whom each is for.
+"""Builds the manager's TLS application with all its routes, and the table in docs/reference/ports.md of the callers allowed on each.
 
-`python -m tests.harness.access` writes the table anew after a route came or went.
+Run `python -m tests.harness.access` to regenerate the table after adding or removing a route.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ Route = tuple[str, str]  # method and path
 
 
 def stubbed_manager_app(server: Manager, folder: Path) -> web.Application:
-    """As the daemon makes it, but that each handler only says that it was reached."""
+    """Build the application as the daemon does, but with stub handlers."""
     settings, context = Settings(root=folder, state=folder), server.context
     opened = open_log(settings, ManagerStart(identity=server.identity), server.tls)
     metrics = MetricsEndpoint(
@@ -49,7 +49,7 @@ def stubbed_manager_app(server: Manager, folder: Path) -> web.Application:
 
 
 def stub_handlers(app: web.Application) -> web.Application:
-    """The application, but that each of its handlers only says that a request got to it."""
+    """Replace every handler with a stub that responds "reached"."""
     for route in app.router.routes():
         route._handler = _stub_handler
     return app
@@ -65,7 +65,7 @@ def routes_of(app: web.Application) -> list[Route]:
 
 
 def format_access_table(routes: Iterable[Route]) -> str:
-    """One line for each path."""
+    """Format the routes as a Markdown table with one row per path."""
     methods: dict[str, list[str]] = {}
     for method, path in routes:
         methods.setdefault(path, []).append(method)

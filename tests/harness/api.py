@@ -1,4 +1,4 @@
-"""Questions to a daemon by its API, for loops and preparations: a command line costs twenty times as much as its answer."""
+"""Calls a daemon's API directly, for polling and setup. Running a CLI costs twenty times as much as the request."""
 
 import http.client
 import json
@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 
 
 class UnixHttpConnection(http.client.HTTPConnection):
-    """Over a UNIX socket."""
+    """Speaks HTTP over a UNIX socket."""
 
     def __init__(self, path: Path, timeout: float) -> None:
         super().__init__("localhost", timeout=timeout)
@@ -24,8 +24,10 @@ class UnixHttpConnection(http.client.HTTPConnection):
 def request_json(
     path: Path, url: str, *, method: str = "GET", body: object = None, timeout: float = 120, **query: Any
 ) -> Any:
-    """The answer's JSON, None without one; `filters` and the like may be objects. Raises OSError where the daemon does not answer, and
-    AssertionError with what it says where it refuses."""
+    """Send a request and return the decoded JSON, or None for an empty body. Query values that are not strings are JSON-encoded.
+
+    Raises OSError if the daemon does not respond, and AssertionError with its message on an error status.
+    """
     status, said = request_raw(path, url, method=method, body=body, timeout=timeout, **query)
     assert status < 400, f"{method} {url} → {status} {said.decode(errors='replace')}"
     return json.loads(said) if said else None
@@ -34,7 +36,7 @@ def request_json(
 def request_raw(
     path: Path, url: str, *, method: str = "GET", body: object = None, timeout: float = 120, **query: Any
 ) -> tuple[int, bytes]:
-    """The status and the body, whatever they are; `body` is sent as JSON. Raises OSError where the daemon does not answer."""
+    """Send a request with `body` as JSON and return the status and raw body. Raises OSError if the daemon does not respond."""
     words = {name: value if isinstance(value, str) else json.dumps(value) for name, value in query.items()}
     sent: dict[str, Any] = (
         {} if body is None else {"body": json.dumps(body), "headers": {"Content-Type": "application/json"}}

@@ -1,4 +1,4 @@
-"""A user's own root certificates, made without the code that they test: of all kinds of keys, and unfit ones."""
+"""Generates user-supplied root certificates, valid or not and with any key type, independently of the code under test."""
 
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
@@ -12,7 +12,7 @@ Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
 
 
 class CertificatePair(NamedTuple):
-    """PEM."""
+    """Holds a certificate and its key in PEM format."""
 
     certificate: str
     key: str
@@ -27,7 +27,7 @@ def make_key(kind: str = "ec") -> Key:
 def make_root_ca(
     kind: str = "ec", *, ca: bool = True, name: str = "user root", end: timedelta = timedelta(days=30)
 ) -> CertificatePair:
-    """A self-signed certificate and its key."""
+    """Return a self-signed certificate and its key."""
     key, now = make_key(kind), datetime.now(UTC)
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     certificate = (

@@ -1,4 +1,4 @@
-"""The same project by `docker compose` and by `shoal`, each on a daemon of its own."""
+"""Runs the same project with `docker compose` and with `shoal`, on separate daemons, for comparison."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _LABELS = ("com.docker.compose.service", "com.docker.swarm.service.name")
 
 
 class ProjectRunner:
-    """One of the two ways, in a folder of its own that is named as the project."""
+    """Runs the project with one of the two tools, in a separate directory named after the project."""
 
     def __init__(self, shoald: Daemon, folder: Path, files: Mapping[str, str], *command: str) -> None:
         self.shoald, self.folder, self._command = shoald, folder / NAME, command
@@ -33,7 +33,7 @@ class ProjectRunner:
             path.chmod(0o755 if content.startswith("#!") else 0o644)
 
     def do(self, *words: str) -> str:
-        """What it says; AssertionError where it fails."""
+        """Run a command and return its output. Raises AssertionError if it fails."""
         env = {
             **os.environ,
             "DOCKER_HOST": self.shoald.url,
@@ -48,16 +48,16 @@ class ProjectRunner:
         return done.stdout + done.stderr
 
     def containers(self) -> dict[str, list[dict[str, Any]]]:
-        """As the API shows them, by service, the oldest first."""
+        """Return the inspect output of all containers, grouped by service, oldest first."""
         found = defaultdict(list)
         for one in reversed(self.shoald.ask("/containers/json", all="1")):
             name = next(filter(None, map(one["Labels"].get, _LABELS)))
-            with suppress(AssertionError):  # it has gone meanwhile
+            with suppress(AssertionError):  # removed since the listing
                 found[name.removeprefix(f"{NAME}_")].append(self.shoald.ask(f"/containers/{one['Id']}/json"))
         return found
 
     def page(self, port: int) -> tuple[str, str]:
-        """What the port answers on the machine itself, and to others."""
+        """Return the port's response on loopback and from outside the host."""
         inside, outside = (Path("/run/netns", name) for name in (self.shoald.netns, self.shoald.outside))
         return run_in_netns(inside, lambda: fetch_index_page("127.0.0.1", port)), run_in_netns(
             outside, lambda: fetch_index_page(self.shoald.address, port)

@@ -1,4 +1,4 @@
-"""Builds by the API's classic endpoint, with contexts made in memory."""
+"""Builds images through the classic build endpoint, with in-memory contexts."""
 
 import io
 import json
@@ -17,7 +17,7 @@ Files = Mapping[str, bytes | str | None]
 
 @dataclass(frozen=True)
 class BuildResult:
-    """`id` "sha256:…"; `messages` as they came."""
+    """Holds the image ID ("sha256:…") and the raw messages of a build."""
 
     id: str
     messages: list[dict[str, Any]]
@@ -28,12 +28,12 @@ class BuildResult:
 
     @property
     def cached(self) -> int:
-        """How many steps came from the cache."""
+        """Return the number of cached steps."""
         return self.text.count("Using cache")
 
 
 class BuildClient:
-    """A client of one daemon; close it."""
+    """Runs builds on one daemon. The caller must close it."""
 
     def __init__(self, daemon: Daemon) -> None:
         self.daemon = daemon
@@ -43,28 +43,28 @@ class BuildClient:
         self.client.close()
 
     def messages(self, dockerfile: str, files: Files | None = None, **options: Any) -> list[dict[str, Any]]:
-        """All messages of a build, an error's too."""
+        """Run a build and return all its messages, including errors."""
         modes = options.pop("modes", None)
         options = {"rm": True, "forcerm": True, **options}
         context = layer({"Dockerfile": dockerfile.encode(), **(files or {})}, modes=modes)
         return list(self.client.api.build(fileobj=io.BytesIO(context), custom_context=True, decode=True, **options))
 
     def build(self, dockerfile: str, files: Files | None = None, **options: Any) -> BuildResult:
-        """Raises BuildError where the build fails."""
+        """Build an image. Raises BuildError on failure."""
         found = self.messages(dockerfile, files, **options)
         if failed := next((message for message in found if "error" in message), None):
             raise BuildError(failed["error"], iter(found))
         return BuildResult([message["aux"]["ID"] for message in found if "aux" in message][-1], found)
 
     def fails(self, dockerfile: str, files: Files | None = None, **options: Any) -> dict[str, Any]:
-        """The errorDetail of a build that fails after its start."""
+        """Run a build that must fail after it starts, and return its errorDetail."""
         found = self.messages(dockerfile, files, **options)
         assert "errorDetail" in found[-1], found
         detail: dict[str, Any] = found[-1]["errorDetail"]
         return detail
 
     def run(self, built: BuildResult, script: str, *options: str) -> str:
-        """What a shell says in a container of the image."""
+        """Run a shell script in a container of the image and return its output."""
         return self.daemon.docker("run", "--rm", "--network", "none", *options, built.id, "sh", "-c", script)
 
     def config(self, built: BuildResult) -> dict[str, Any]:
@@ -72,7 +72,7 @@ class BuildClient:
         return found
 
     def history(self, built: BuildResult) -> list[str]:
-        """Each step's command, the first first."""
+        """Return the command of each step, oldest first."""
         return [row["CreatedBy"] for row in reversed(self.client.api.history(built.id))]
 
     def cache(self) -> list[dict[str, Any]]:

@@ -1,4 +1,4 @@
-"""Containers made by the runtime alone, without engine, images and network: bundles over a busybox root file system."""
+"""Runs containers from busybox bundles directly on the OCI runtime, without the engine, image store or networking."""
 
 import atexit
 import io
@@ -28,7 +28,7 @@ _MOUNTS = (
 
 
 class RuntimeHarness:
-    """A runtime with folders of its own, and the containers that were made in it."""
+    """Holds a runtime with private directories, and tracks the containers created in it."""
 
     def __init__(self, folder: Path, runtime: str, **settings: Any) -> None:
         self.folder = folder
@@ -43,7 +43,7 @@ class RuntimeHarness:
         return self.bundle(id) / "log"
 
     def config(self, id: str, args: Sequence[str], tty: bool = False) -> dict[str, Any]:
-        """A small config.json; tests change what they are about."""
+        """Return a minimal config.json for tests to adjust."""
         return {
             "ociVersion": "1.0.2",
             "process": {
@@ -101,7 +101,7 @@ class RuntimeHarness:
 
 @asynccontextmanager
 async def runtime_harness(runtime: str = "crun", **settings: Any) -> AsyncIterator[RuntimeHarness]:
-    """A started runtime on tmpfs; all of its containers are gone afterwards."""
+    """Yield a started runtime on tmpfs, and remove all its containers on exit."""
     folder = _TMPFS / f"shoal-runtime-{os.urandom(3).hex()}"
     folder.mkdir()
     (folder / "state").mkdir()
@@ -118,18 +118,18 @@ async def runtime_harness(runtime: str = "crun", **settings: Any) -> AsyncIterat
 
 @cache
 def _rootfs() -> Path:
-    """Busybox's files, in a folder that all workshops share, and that goes with this process."""
+    """Return a shared busybox root file system, which is deleted when this process exits."""
     folder = Path(tempfile.mkdtemp(prefix="shoal-rootfs-", dir=_TMPFS))
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
     folder.chmod(0o755)
     with tarfile.open(fileobj=io.BytesIO(busybox_layer())) as tar:
-        tar.extraction_filter = lambda member, _: member  # as an option, Debian 12's Python would not know it
+        tar.extraction_filter = lambda member, _: member  # Debian 12's Python has no `filter` argument
         tar.extractall(folder)
     return folder
 
 
 async def read_all(streams: StdioStreams) -> dict[int, bytes]:
-    """Everything until the end, by stream."""
+    """Read until EOF and return the data per stream."""
     got = {1: b"", 2: b""}
     while (piece := await streams.read()) is not None:
         got[piece[0]] += piece[1]
@@ -138,5 +138,5 @@ async def read_all(streams: StdioStreams) -> dict[int, bytes]:
 
 @cache
 def installed_runtimes() -> list[str]:
-    """The OCI runtimes of this machine."""
+    """Return the installed OCI runtimes."""
     return [name for name in ("crun", "runc") if shutil.which(name)]

@@ -1,4 +1,4 @@
-"""A certificate authority for tests: CA, server and client certificates as PEM files in one folder."""
+"""Provides a test CA that writes CA, server and client certificates as PEM files in one directory."""
 
 import ipaddress
 import subprocess
@@ -15,7 +15,7 @@ _KEY_USAGES["both"] = _KEY_USAGES["server"] + _KEY_USAGES["client"]
 
 
 class CertificateAuthority:
-    """Writes ca.pem at once; `issue()` writes NAME.pem and NAME-key.pem beside it."""
+    """Writes ca.pem on creation. `issue()` writes NAME.pem and NAME-key.pem next to it."""
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir(parents=True)
@@ -36,8 +36,11 @@ class CertificateAuthority:
         unit: str = "",
         days: tuple[int, int] = (1, 1),
     ) -> tuple[Path, Path]:
-        """Files of a certificate and its key. `use`: server, client or both; a server's is for the name `host`, or else for `address`.
-        `unit`: the subject's OU. `days` since it began and until it ends."""
+        """Issue a certificate and return the paths of the certificate and its key.
+
+        `use` is server, client or both. A server certificate is for `host` if given, otherwise for `address`. `unit` is the
+        subject's OU. `days` is the validity period, as days before and after now.
+        """
         key = ec.generate_private_key(ec.SECP256R1())
         builder = _builder(_name(name, unit), key.public_key(), days).issuer_name(self._name)
         builder = builder.add_extension(x509.ExtendedKeyUsage(_KEY_USAGES[use]), critical=False)
@@ -79,9 +82,9 @@ def _builder(
 
 
 def self_signed_with_openssl(folder: Path, name: str, alternative: str) -> tuple[Path, Path]:
-    """A certificate that is its own CA, and its key, as people make them by hand: without the extensions that a strict check asks for.
+    """Create a self-signed certificate and key with openssl, as users do, without the extensions that strict verification requires.
 
-    `alternative` as openssl writes subjectAltName: DNS:name or IP:address.
+    `alternative` is a subjectAltName in openssl's syntax: DNS:name or IP:address.
     """
     certificate, key = folder / f"{name}.crt", folder / f"{name}.key"
     kind = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "9")

@@ -1,4 +1,4 @@
-"""An external CA for tests: a small HTTPS server that signs as cfssl's `sign` endpoint does, by a root that a user made."""
+"""Fakes an external CA: an HTTPS server that implements cfssl's `sign` endpoint with a user-supplied root."""
 
 import ipaddress
 import ssl
@@ -23,8 +23,12 @@ _KINDS = {"O": NameOID.ORGANIZATION_NAME, "OU": NameOID.ORGANIZATIONAL_UNIT_NAME
 
 
 class FakeCfssl:
-    """`requests` are those that came; `spoil` changes what is signed, `refuse` what is answered, `behind` follows the certificate.
-    `profiles`: what certificates are for, by the name that a request gives. `life`, `authority`: of what is signed."""
+    """Signs certificate requests and records them in `requests`.
+
+    `spoil` overrides request fields, `refuse` is an error message to return, and `behind` is appended to the certificate.
+    `profiles` maps profile names to extended key usages. `life` and `authority` set the lifetime and CA flag of issued
+    certificates.
+    """
 
     def __init__(self, root: CertificatePair) -> None:
         self._root = x509.load_pem_x509_certificate(root.certificate.encode())

@@ -1,4 +1,4 @@
-"""Which docker command line the tests drive: some of its words and flags came with version 23."""
+"""Detects the docker CLI version, because some messages and flags were introduced in version 23."""
 
 import subprocess
 from functools import cache
@@ -8,7 +8,7 @@ import pytest
 
 @cache
 def docker_major() -> int:
-    """The client's major version; 0 where there is no client."""
+    """Return the client's major version, or 0 if it is not installed."""
     try:
         done = subprocess.run(["docker", "--version"], capture_output=True, text=True, check=True)
     except (OSError, subprocess.CalledProcessError):

@@ -1,4 +1,4 @@
-"""An event loop on a clock of its own: hours pass in a moment, and a loop that keeps the event loop for itself is found out."""
+"""Provides an event loop with virtual time, which also detects busy loops and code that never yields."""
 
 import asyncio
 import selectors
@@ -6,14 +6,16 @@ import signal
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-MAX_CPU_SECONDS = 5.0  # seconds of processor time that a turn may take: none needs a tenth of that
-MAX_BUSY_ITERATIONS = 5_000  # turns without a pause: nobody has so much to do
-THREAD_POLL_INTERVAL = 0.05  # real seconds between looks whether a thread is done
+MAX_CPU_SECONDS = 5.0  # per loop iteration; normal ones need under a tenth of this
+MAX_BUSY_ITERATIONS = 5_000  # consecutive iterations without sleeping
+THREAD_POLL_INTERVAL = 0.05  # real seconds
 
 
 class VirtualTimeLoop(asyncio.SelectorEventLoop):
-    """Where nothing is left to do it is at once as late as the next timer says. `late` is asked at each look at the clock for how many
-    seconds something else has kept the process since the last one. For the main thread."""
+    """Advances the clock to the next timer whenever it is idle. Works only in the main thread.
+
+    Each clock read calls `late`, which returns how many seconds of simulated stall to add.
+    """
 
     def __init__(self, late: Callable[[], float]) -> None:
         super().__init__(_VirtualTimeSelector(self._leap))
@@ -42,7 +44,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         super().close()
 
     def _leap(self, timeout: float) -> float:
-        """A turn begins: how long the selector is to wait really."""
+        """Start a loop iteration and return how long the selector should wait in real time."""
         signal.setitimer(signal.ITIMER_PROF, MAX_CPU_SECONDS)
         self._turns = 0 if timeout else self._turns + 1
         assert self._turns < MAX_BUSY_ITERATIONS, "some loop goes round and round without a pause"
@@ -68,7 +70,7 @@ def _fail_on_blocked_loop(*_: object) -> None:
 
 
 def run(work: Callable[[VirtualTimeLoop], Coroutine[Any, Any, None]], late: Callable[[], float] = lambda: 0.0) -> None:
-    """`work` gets its event loop."""
+    """Run `work` in virtual time, passing it the event loop."""
     loop = VirtualTimeLoop(late)
     with asyncio.Runner(loop_factory=lambda: loop) as runner:
         runner.run(work(loop))

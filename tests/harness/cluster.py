@@ -1,6 +1,6 @@
-"""Several daemons in one network namespace as one cluster: enough for membership and failover, without hosts of their own.
+"""Forms a cluster from several daemons in one network namespace, which is enough for membership and failover tests.
 
-Each has its own root, state and ports; the addresses differ by the port alone. Hosts of their own are the lab's.
+Each daemon has separate directories and ports, but all share one IP address. For separate hosts, use the lab.
 """
 
 from collections.abc import Iterator, Sequence
@@ -13,13 +13,13 @@ from tests.harness.images import busybox_archive
 from tests.harness.wait import until
 
 PORT = 2377
-# For clusters whose daemons are killed and started, where no task may move: on a busy machine a start takes longer than the 5 seconds
-# after which a node counts as down.
+# For tests that restart daemons and expect no task to move. On a busy machine, a restart takes longer than the 5 seconds after
+# which a node is marked down.
 LONG_HEARTBEAT_FLAGS = ("--dispatcher-heartbeat", "60s")
 
 
 def is_manager(one: Daemon) -> bool:
-    """Whether it answers as a manager."""
+    """Return whether the daemon serves manager requests."""
     return not one.refusal("/nodes")
 
 
@@ -28,12 +28,12 @@ def is_worker(one: Daemon) -> bool:
 
 
 def swarm_error(one: Daemon) -> str:
-    """What it says is wrong with its place in the cluster; "" where nothing is."""
+    """Return the cluster error that the daemon reports in /info, or ""."""
     return str(one.ask("/info")["Swarm"]["Error"])
 
 
 class DaemonCluster:
-    """`daemons[0]` has made the cluster."""
+    """Holds the daemons of a cluster. `daemons[0]` initializes it."""
 
     def __init__(self, daemons: list[Daemon]) -> None:
         self.daemons = daemons
@@ -65,7 +65,7 @@ class DaemonCluster:
         return found
 
     def until_nodes(self, by: Daemon, count: int, *, managers: int | None = None, timeout: float = 30) -> None:
-        """Wait until `count` nodes are ready, of which `managers` are reachable members of the group."""
+        """Wait until `count` nodes are ready and, if given, `managers` managers are reachable."""
 
         def are_nodes_ready() -> bool:
             nodes = self.nodes(by)
@@ -76,7 +76,7 @@ class DaemonCluster:
         until(are_nodes_ready, f"{count} nodes are ready, {managers} of them managers", timeout=timeout, every=0.1)
 
     def until_unreachable(self, by: Daemon) -> None:
-        """Wait until `by` sees that a manager is dead."""
+        """Wait until `by` reports a manager as unreachable."""
 
         def has_unreachable_manager() -> bool:
             return any((n.get("ManagerStatus") or {}).get("Reachability") == "unreachable" for n in self.nodes(by))
@@ -84,12 +84,12 @@ class DaemonCluster:
         until(has_unreachable_manager, "a manager is seen as dead", every=0.1)
 
     def load(self) -> None:
-        """The busybox image into each of them."""
+        """Load the busybox image into every daemon."""
         for one in self.daemons:
             one.docker("load", "-i", str(busybox_archive()))
 
     def leader(self, by: Daemon) -> Daemon:
-        """The daemon whose manager leads, as `by` knows it."""
+        """Return the daemon that `by` reports as the leader."""
         ids = {self.node_id(one): one for one in self.daemons if one.process and one.process.poll() is None}
 
         def find_leader() -> Daemon | None:
@@ -103,8 +103,10 @@ class DaemonCluster:
 def daemon_cluster(
     managers: int, workers: int = 0, *options: str, form: bool = True, flags: Sequence[str] = (), disk: Path = TMPFS_DIR
 ) -> Iterator[DaemonCluster]:
-    """A cluster of daemons, each started with `flags` and its folders on `disk`. `options` go to `swarm init`; without `form` they are
-    daemons beside each other, no more."""
+    """Start a cluster of daemons, each with `flags` and with its directories on `disk`.
+
+    `options` are passed to `swarm init`. With `form=False`, the daemons start but do not form a cluster.
+    """
     with ExitStack() as stack:
         first = stack.enter_context(daemon(*flags, disk=disk))
         others = [stack.enter_context(daemon(*flags, beside=first, disk=disk)) for _ in range(managers + workers - 1)]

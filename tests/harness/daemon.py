@@ -1,8 +1,8 @@
-"""A real shoald in a network namespace of its own, with an outside network, for integration tests and benchmarks.
+"""Runs a real shoald in a separate network namespace, connected to an outside network, for integration tests and benchmarks.
 
     outside namespace (198.18.N.1) ── veth ── daemon's namespace (198.18.N.2)
 
-Data lies on tmpfs: many small files on the root disk are slow.
+Data is stored on tmpfs, because many small files are slow on the root disk.
 """
 
 from __future__ import annotations
@@ -27,10 +27,11 @@ TMPFS_DIR = Path("/dev/shm")
 
 
 class Daemon:
-    """`folder` holds root, state and the log; `netns` and `outside` are its namespaces. Make one with `daemon()`.
+    """Controls one shoald process. Create it with `daemon()`.
 
-    One that is made `beside` another lives in that one's namespaces. It comes from a stock of loaded modules (warm.py), unless it shall
-    be `new`, as users start it: for tests of starts, of ends and of its processes.
+    `folder` holds the root, state and log, and `netns` and `outside` name the namespaces. The `beside` argument shares another
+    daemon's namespaces. The process is forked from a preloaded interpreter (tests/harness/warm.py) unless `new` is set, which
+    starts it as users do, for tests of startup, shutdown and process layout.
     """
 
     def __init__(self, name: str, folder: Path, *flags: str, beside: Daemon | None = None, new: bool = False) -> None:
@@ -55,7 +56,7 @@ class Daemon:
         return f"unix://{self.socket}"
 
     def inside(self, *command: str) -> list[str]:
-        """The command line that runs `command` in the daemon's network namespace."""
+        """Return the command line that runs `command` in the daemon's network namespace."""
         return ["nsenter", f"--net=/run/netns/{self.netns}", "--", *command]
 
     def make_host(self) -> None:
@@ -68,13 +69,13 @@ class Daemon:
         _ip(f"addr add {self.address}/24 dev eth0", *up, route, netns=inside)
 
     def start(self, *, wait: bool = True, env: dict[str, str] | None = None, through: Sequence[str] = ()) -> None:
-        """`through`: what begins the command line, for a new daemon."""
+        """Start the daemon. `through` is a wrapper command for a daemon created with `new`."""
         command = self.inside(
             *through, sys.executable, "-m", "shoal", "daemon", "--root", str(self.root), "--state", str(self.state)
         )
         if not any(flag.startswith("--registry") for flag in self.flags):
-            command += ["--registry", "off"]  # its port is for the registries that tests start
-        popen = subprocess.Popen if self.new or env else warm.Popen  # what is in `env` may be for the interpreter
+            command += ["--registry", "off"]  # leave the port free for test registries
+        popen = subprocess.Popen if self.new or env else warm.Popen  # `env` may affect the interpreter
         with open(self.log, "ab") as log:
             self.process = popen(
                 [*command, *self.flags],
@@ -99,7 +100,7 @@ class Daemon:
         return False
 
     def manager(self) -> int | None:
-        """The pid of the manager's process, which has the settings' file in its command line."""
+        """Return the PID of the manager process, identified by the settings file in its command line."""
         wanted = f"manager\0{self.state}/settings.json\0".encode()
         for file in Path("/proc").glob("[0-9]*/cmdline"):
             with suppress(OSError):
@@ -111,50 +112,50 @@ class Daemon:
         return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:]) if self.log.exists() else ""
 
     def stop(self) -> int:
-        """SIGTERM and wait; the exit code."""
+        """Send SIGTERM, wait and return the exit code."""
         assert self.process is not None
         self.process.terminate()
         return self.process.wait(30)
 
     def kill(self) -> None:
-        """SIGKILL, as a crash."""
+        """Simulate a crash with SIGKILL."""
         assert self.process is not None
         self.process.send_signal(signal.SIGKILL)
         self.process.wait(30)
 
     def curl(self, path: str, *options: str, check: bool = True) -> str:
-        """An answer's text, whatever its status; `options` are curl's."""
+        """Return the response text regardless of status. `options` are passed to curl."""
         if not options and check:
             return api.request_raw(self.socket, path)[1].decode(errors="replace")
         return run("curl", "-sS", "--unix-socket", str(self.socket), *options, f"http://d{path}", check=check)
 
     def ask(self, path: str, method: str = "GET", *, body: object = None, **query: Any) -> Any:
-        """An answer of the API, by no client's program: for loops and preparations."""
+        """Call the API directly and return the decoded JSON, for polling and setup."""
         return api.request_json(self.socket, path, method=method, body=body, **query)
 
     def status(self, path: str, method: str = "POST", *, body: object = None) -> int:
-        """How the API answers, also where it refuses."""
+        """Return the HTTP status of a request, including error statuses."""
         return api.request_raw(self.socket, path, method=method, body=body)[0]
 
     def launch(self, name: str, *command: str, **host: Any) -> str:
-        """`docker run -d` of busybox, where that is not what a test is about; `host` is the API's HostConfig. The id."""
+        """Start a busybox container for test setup, like `docker run -d`, and return its ID. `host` is the HostConfig."""
         body = {"Image": "busybox", "Cmd": command, "HostConfig": host}
         id: str = self.ask("/containers/create", "POST", body=body, name=name)["Id"]
         self.ask(f"/containers/{id}/start", "POST")
         return id
 
     def discard(self, *names: str) -> None:
-        """`docker rm -f -v`, where that is not what a test is about."""
+        """Remove containers for test cleanup, like `docker rm -f -v`."""
         for name in names:
             self.ask(f"/containers/{name}", "DELETE", force="1", v="1")
 
     def clear(self) -> None:
-        """Discard all containers; some may end and go meanwhile."""
+        """Remove all containers, tolerating those that disappear concurrently."""
         for one in self.ask("/containers/json", all="1"):
             self.status(f"/containers/{one['Id']}?force=1&v=1", "DELETE")
 
     def refusal(self, path: str, method: str = "GET", **query: Any) -> str:
-        """What the API says where it refuses that; "" where it does it."""
+        """Return the API's error message for a request, or "" if it succeeds."""
         try:
             self.ask(path, method, **query)
         except AssertionError as refused:
@@ -162,11 +163,11 @@ class Daemon:
         return ""
 
     def docker(self, *arguments: str, check: bool = True, stdin: str | None = None, timeout: float = 120) -> str:
-        """The docker command line against this daemon: its standard output."""
+        """Run the docker CLI against this daemon and return its standard output."""
         return run("docker", "-H", self.url, *arguments, check=check, stdin=stdin, timeout=timeout)
 
     def docker_result(self, *arguments: str, stdin: str | None = None) -> subprocess.CompletedProcess[str]:
-        """The same with exit code and standard error."""
+        """Run the docker CLI and return the exit code and both output streams."""
         return subprocess.run(
             ["docker", "-H", self.url, *arguments],
             capture_output=True,
@@ -177,7 +178,7 @@ class Daemon:
         )
 
     def shoal(self, *arguments: str, stdin: str | None = None) -> subprocess.CompletedProcess[str]:
-        """Our own command line against this daemon."""
+        """Run the shoal CLI against this daemon."""
         command = [sys.executable, "-m", "shoal", "-H", self.url, *arguments]
         given = subprocess.DEVNULL if stdin is None else subprocess.PIPE
         with warm.Popen(
@@ -191,11 +192,11 @@ class Daemon:
         return subprocess.CompletedProcess(command, process.returncode, out, errors)
 
     def client(self, **options: Any) -> Any:
-        """A docker-py client."""
+        """Return a docker-py client."""
         import docker
 
         made = docker.DockerClient(base_url=self.url, timeout=120, **options)
-        made.api.trust_env = False  # looking for proxies is a third of what a request costs
+        made.api.trust_env = False  # proxy lookup is a third of a request's cost
         return made
 
     def snapshot(self) -> Snapshot:
@@ -205,7 +206,7 @@ class Daemon:
         return snapshot([self.root, self.state], self.netns, cgroup)
 
     def remove(self) -> None:
-        """End the daemon and everything it started, and take namespaces and folders away."""
+        """Stop the daemon and everything it started, and delete its namespaces and directories."""
         if self.process is not None and self.process.poll() is None:
             with suppress(OSError, AssertionError):
                 self.clear()
@@ -221,7 +222,7 @@ class Daemon:
         shutil.rmtree(self.folder, ignore_errors=True)
 
     def _sweep(self) -> None:
-        """After a failed test: kill the containers' monitors and processes that are left, unmount what is mounted."""
+        """Kill the container monitors and processes that a failed test left behind, and remove their mounts."""
         folders = [self.root, self.state]
         for line in processes_of(folders):
             pid = int(line.split()[0])
@@ -233,7 +234,7 @@ class Daemon:
 
 
 def _ip(*commands: str, netns: str = "", check: bool = True) -> None:
-    """All of them in one process: each costs more than its work."""
+    """Run `ip` commands in one batch, because starting a process costs more than a command."""
     where = ("-n", netns) if netns else ()
     run("ip", *where, "-force", "-batch", "-", stdin="\n".join(commands) + "\n", check=check)
 
@@ -247,7 +248,10 @@ def _kill(pid: int) -> None:
 def daemon(
     *flags: str, start: bool = True, beside: Daemon | None = None, disk: Path = TMPFS_DIR, new: bool = False
 ) -> Iterator[Daemon]:
-    """A daemon in its own namespaces (or those of the one it is `beside`), folders on `disk`; everything is gone afterwards."""
+    """Start a daemon with its directories on `disk`, and remove everything on exit.
+
+    It gets new namespaces unless it shares those of the daemon passed as `beside`.
+    """
     name = os.urandom(3).hex()
     folder = disk / f"shoal-{name}"
     folder.mkdir()

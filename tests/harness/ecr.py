@@ -1,7 +1,7 @@
-"""What stands for Amazon's ECR in a lab: its API's GetAuthorizationToken, and a docker-registry that takes the present token alone.
+"""Fakes Amazon ECR in a lab: the GetAuthorizationToken API, and a docker-registry that accepts only the current token.
 
-Debian's docker-credential-ecr-login has no setting for the API's address. It makes the name from the region, here an invented one, and each
-manager's own /etc/hosts leads that name to its loopback. A lab has no way out.
+Debian's docker-credential-ecr-login cannot be given an API endpoint. It derives the hostname from the region, which is fictitious
+here, and each manager's /etc/hosts resolves that name to loopback. A lab has no internet access.
 """
 
 import base64
@@ -35,7 +35,7 @@ AWS_ENVIRONMENT = {
 
 
 class FakeEcr:
-    """`keys` get a token, and `given` counts these. The registry runs on `host`."""
+    """Issues tokens to the access keys in `keys` and counts them in `given`. The registry runs on `host`."""
 
     def __init__(self, host: Host) -> None:
         self.keys = {KEY}
@@ -44,12 +44,12 @@ class FakeEcr:
         self.expire()
 
     def expire(self) -> None:
-        """The registry takes no token any more that was given so far."""
+        """Invalidate all tokens issued so far."""
         self.token = os.urandom(24).hex()
         self._passwords.write_text(run("htpasswd", "-nbB", "-C", "4", "AWS", self.token))
 
     def answer(self, target: str, authorization: str) -> tuple[int, object]:
-        """Of the signature, only the key's id is looked at."""
+        """Handle an API request. Only the access key ID is checked, not the signature."""
         if not target.endswith(".GetAuthorizationToken"):
             return 400, {"__type": "UnknownOperationException"}
         if not any(f"Credential={key}/" in authorization for key in self.keys):
@@ -62,7 +62,7 @@ class FakeEcr:
 
 @contextmanager
 def ecr(lab: Lab, folder: Path) -> Iterator[FakeEcr]:
-    """The registry is on the last worker, and ends with the lab."""
+    """Start the fake ECR. The registry runs on the last worker until the lab is torn down."""
     authority, home = CertificateAuthority(folder), lab.workers[-1]
     for host in lab.hosts:
         with (host.root / "etc/hosts").open("a") as names:

@@ -1,4 +1,4 @@
-"""Real etcd clusters on loopback, with ephemeral ports and data on tmpfs, that end with the test."""
+"""Runs real etcd clusters for tests, on loopback with free ports and data on tmpfs."""
 
 import ctypes
 import json
@@ -20,12 +20,12 @@ from tests.harness.ports import free_port
 from tests.harness.wait import until
 
 _TMPFS = Path("/dev/shm")
-# The kernel means the thread when it ends children with their parent: this one lives as long as the tests.
+# PR_SET_PDEATHSIG fires when the parent thread exits, so etcd is spawned from a thread that lives as long as the tests.
 _starter = ThreadPoolExecutor(1, thread_name_prefix="etcd-starter")
 
 
 class EtcdMember:
-    """One etcd process. `start` after `kill` goes on with its data."""
+    """Controls one etcd process. `start` after `kill` reuses its data."""
 
     def __init__(
         self, name: str, folder: Path, peers: dict[str, str], client: str, flags: tuple[str, ...], inside: Sequence[str]
@@ -66,7 +66,7 @@ class EtcdMember:
         self.process.send_signal(signal.SIGCONT)
 
     def wipe(self) -> None:
-        """Kill it, with all that it knew."""
+        """Kill the member and delete its data."""
         self.kill()
         shutil.rmtree(self._folder)
 
@@ -89,7 +89,7 @@ class EtcdMember:
         return told
 
     def healthy(self, context: ssl.SSLContext | None = None) -> bool:
-        """A quorum answers through this member."""
+        """Return whether a quorum read succeeds through this member."""
         with suppress(OSError, ValueError):
             return "header" in self.call("/v3/kv/range", {"key": "AA=="}, timeout=2, context=context)
         assert self.process is not None
@@ -106,11 +106,11 @@ class EtcdMember:
         return int(self.call("/v3/kv/range", {"key": "AA=="})["header"]["revision"])
 
     def everything(self) -> bytes:
-        """All that lies in its files, history too."""
+        """Return the contents of all its data files, including history."""
         return b"".join(path.read_bytes() for path in self._folder.rglob("*") if path.is_file())
 
     def compact(self) -> None:
-        """Forget all of etcd's history but the present. Does nothing where there is none."""
+        """Discard all revisions before the current one, if there are any."""
         with suppress(HTTPError):
             self.call("/v3/kv/compaction", {"revision": str(self.revision()), "physical": True}, timeout=30)
 
@@ -128,7 +128,7 @@ class EtcdCluster:
 
     @property
     def store(self) -> str:
-        """The address as Shoal's settings have it."""
+        """Return the cluster's URL in the format of Shoal's store setting."""
         return "etcd://" + ",".join(url.partition("://")[2] for url in self.urls)
 
     @property
@@ -157,9 +157,9 @@ def etcd(
     address: str = "127.0.0.1",
     inside: Sequence[str] = (),
 ) -> Iterator[EtcdCluster]:
-    """A running cluster of `size` members with their data in `where`, at `address`; `flags` go to each.
+    """Run a cluster of `size` members at `address`, with data in `where`. `flags` are passed to each member.
 
-    `inside` is the beginning of a command line that enters another network namespace.
+    `inside` is a command prefix that enters another network namespace.
     """
     folder = Path(tempfile.mkdtemp(prefix="shoal-etcd-", dir=where))
     ports = [free_port() for _ in range(2 * size)]
@@ -171,7 +171,7 @@ def etcd(
     try:
         if scheme == "http":
             cluster.start()
-        else:  # whoever asks has to have a certificate
+        else:  # a health check would need a certificate
             for member in cluster.members:
                 member.start()
         yield cluster
@@ -184,7 +184,7 @@ _shared: list[Any] = []
 
 
 def shared_etcd_cluster() -> EtcdCluster:
-    """One member for all tests that only need a prefix of their own; `end_shared` ends it."""
+    """Return the single-member cluster shared by tests that only need a key prefix. `stop_shared_etcd` stops it."""
     if not _shared:
         running = etcd()
         _shared.extend([running, running.__enter__()])

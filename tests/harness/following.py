@@ -1,4 +1,4 @@
-"""`shoal up --watch` and its kin in a project's folder, for the length of a block."""
+"""Runs `shoal up --watch` and similar commands in a project directory."""
 
 import os
 import signal
@@ -20,7 +20,10 @@ def write_project_file(folder: Path, name: str, text: str) -> None:
 
 @contextmanager
 def running_watch(url: str, folder: Path, *words: str) -> Iterator[Callable[[], str]]:
-    """From when it follows files until Ctrl-C, which must end it cleanly; call what it yields for all that it has said."""
+    """Run the command, wait until it is watching files, and yield a function that returns its output so far.
+
+    On exit, send SIGINT and assert that it stops cleanly.
+    """
     with TemporaryFile("w+") as output:
 
         def read_output() -> str:

@@ -1,4 +1,4 @@
-"""Ethernet frames by hand, as a container with CAP_NET_RAW can send them."""
+"""Builds and sends raw Ethernet frames, as a container with CAP_NET_RAW can."""
 
 import socket
 import struct
@@ -27,7 +27,7 @@ def frame(source: str, target: str, kind: int, payload: bytes) -> bytes:
 
 
 def udp(source: str, target: str, port: int, data: bytes) -> bytes:
-    """An IP packet."""
+    """Build an IPv4 or IPv6 packet that carries a UDP datagram."""
     segment = struct.pack("!HHHH", 4321, port, 8 + len(data), 0) + data
     if ":" in source:
         return _ip6(source, target, _UDP, segment, 6)
@@ -41,19 +41,19 @@ def arp_reply(mac: str, ip: str, target_mac: str, target_ip: str) -> bytes:
 
 
 def neighbor_advertisement(source: str, about: str, mac: str, target: str = "ff02::1") -> bytes:
-    """A neighbour advertisement that overrides what is known."""
+    """Build a neighbor advertisement with the override flag set."""
     body = struct.pack("!I", 0x20000000) + _ip(about) + b"\x02\x01" + _mac(mac)
     return _ip6(source, target, _ICMP6, b"\x88\x00\x00\x00" + body, 2)
 
 
 def router_advertisement(source: str, prefix: str) -> bytes:
-    """A router advertisement: I am the default gateway, and this prefix is on the link."""
+    """Build a router advertisement that announces a default gateway and an on-link prefix."""
     option = struct.pack("!BBBBIII", 3, 4, 64, 0xC0, 3600, 3600, 0) + _ip(prefix)
     return _ip6(source, "ff02::1", _ICMP6, b"\x86\x00\x00\x00" + struct.pack("!BBHII", 64, 0, 1800, 0, 0) + option, 2)
 
 
 def _ip6(source: str, target: str, protocol: int, segment: bytes, offset: int) -> bytes:
-    """`offset`: where the segment has its checksum."""
+    """Build an IPv6 packet, writing the checksum at `offset` in the segment."""
     pseudo = _ip(source) + _ip(target) + struct.pack("!II", len(segment), protocol)
     segment = segment[:offset] + struct.pack("!H", _checksum(pseudo + segment)) + segment[offset + 2 :]
     return struct.pack("!IHBB", 0x60000000, len(segment), protocol, 255) + _ip(source) + _ip(target) + segment

@@ -1,6 +1,6 @@
-"""Servers in tasks' namespaces on a lab's hosts that tell every client who it is to them: "NAME ADDRESS PORT", over TCP and UDP.
+"""Runs TCP and UDP servers in the network namespaces of lab tasks. Each replies with "NAME CLIENT-ADDRESS CLIENT-PORT".
 
-Python runs on the hosts, not in images, so a server joins the network of a task that only sleeps.
+The images have no Python, so a server runs on the host and joins the namespace of a task that only sleeps.
 """
 
 import subprocess
@@ -12,7 +12,7 @@ from examples.lab.host import Host
 from tests.harness import lab
 from tests.harness.wait import until
 
-PYTHON = (sys.executable, "-I", "-S", "-c")  # without what is installed, it starts in half the time
+PYTHON = (sys.executable, "-I", "-S", "-c")  # skipping site-packages halves the startup time
 
 _SERVER = """
 import socket, sys, threading
@@ -54,19 +54,19 @@ with socket.socket(family, socket.SOCK_DGRAM if kind == "udp" else socket.SOCK_S
 
 
 def greeter_client_command(kind: str, host: str, port: int, source: int = 0) -> list[str]:
-    """The command line of a client of a greeter, which prints the answer; `source`: its own port."""
+    """Return the command line of a client that prints a greeter's reply. `source` is the client's port."""
     return [*PYTHON, _CLIENT, kind, host, str(port), str(source)]
 
 
 def in_container_netns(host: Host, container: str, *command: str) -> list[str]:
-    """The command line that runs `command` of the host in the container's network."""
+    """Return the command line that runs the host's `command` in the container's network namespace."""
     pid = str(lab.call_host_api(host, f"/containers/{container}/json")["State"]["Pid"])
     return ["nsenter", "-t", pid, "-n", "--", *command]
 
 
 @contextmanager
 def greeters(hosts: Iterable[Host], service: str, port: int = 80) -> Iterator[set[str]]:
-    """One in each of the service's tasks, called "HOST-CONTAINER"; their names."""
+    """Start a server named "HOST-CONTAINER" in each of the service's tasks, and yield the names."""
     with ExitStack() as stack:
         names = set()
         for host in hosts:

@@ -1,4 +1,4 @@
-"""HAProxy's own judgement of a configuration."""
+"""Validates generated configurations with HAProxy itself."""
 
 import os
 import socket
@@ -13,7 +13,7 @@ from worker.web.slots import ServerSlots
 
 
 def haproxy_config_errors(plan: ProxyPlan, servers: ServerSlots, folder: Path) -> str:
-    """What `haproxy -c` says against it; "" where it takes it. `folder` is empty."""
+    """Return the errors from `haproxy -c`, or "" if the configuration is valid. `folder` must be empty."""
     pems = {certificate_path(name): make_placeholder_certificate(name) for name in tls_hostnames(plan.sites)}
     for name, data in {**render_files(plan, servers), **pems, f"{CHROOT_DIR}/none": b""}.items():
         (folder / name).parent.mkdir(exist_ok=True)

@@ -1,4 +1,4 @@
-"""Files with holes, and what is in them without reading the holes."""
+"""Creates sparse files and reads them back without reading the holes."""
 
 import os
 from collections.abc import Mapping
@@ -8,7 +8,7 @@ from common import holes
 
 
 def make_sparse_file(path: Path, size: int, data: Mapping[int, bytes]) -> Path:
-    """`data` by its offsets."""
+    """Create a sparse file of `size` bytes. `data` maps offsets to content."""
     with path.open("wb") as file:
         for offset, piece in data.items():
             file.seek(offset)
@@ -18,7 +18,7 @@ def make_sparse_file(path: Path, size: int, data: Mapping[int, bytes]) -> Path:
 
 
 def nonzero_pages(path: Path) -> tuple[int, dict[int, bytes]]:
-    """The file's size, and the pages that are not all zeroes. Fails where more than 8 MiB of it are no hole."""
+    """Return the file's size and its nonzero pages by offset. Fails if more than 8 MiB is allocated."""
     with path.open("rb") as file:
         size = os.fstat(file.fileno()).st_size
         found = holes.find_data_segments(file.fileno(), size)

@@ -1,4 +1,4 @@
-"""Identities with certificates for tests, made without the code that they test."""
+"""Creates node identities and certificates independently of the code under test."""
 
 import asyncio
 from collections.abc import Sequence
@@ -15,7 +15,7 @@ from common.identity.tls import Tls
 
 
 class RootIssuer:
-    """A root certificate that issues identities of nodes."""
+    """Acts as a root CA that issues node identities."""
 
     def __init__(self, name: str = "test root") -> None:
         self._key = ec.generate_private_key(ec.SECP256R1())
@@ -33,7 +33,7 @@ class RootIssuer:
         life: timedelta = timedelta(days=1),
         roots: Sequence[str] = (),
     ) -> Identity:
-        """Until `life` from now, which may be over; trusts this root and `roots`."""
+        """Issue an identity that trusts this root and `roots`. It expires after `life`, which may be negative."""
         key = ec.generate_private_key(ec.SECP256R1())
         parts = ((NameOID.COMMON_NAME, node_id), (NameOID.ORGANIZATIONAL_UNIT_NAME, f"shoal-{role}"))
         names = [*parts, (NameOID.ORGANIZATION_NAME, cluster_id)]
@@ -55,7 +55,7 @@ class RootIssuer:
 
 
 class FakeMembership:
-    """A node's place in its cluster."""
+    """Fakes a worker's cluster membership."""
 
     def __init__(self, root: RootIssuer, node_id: str) -> None:
         identity = root.identity(node_id, "worker")

@@ -1,4 +1,4 @@
-"""An image store of its own in a folder of its own, for tests that need no daemon."""
+"""Provides an image store in a temporary directory, for tests that need no daemon."""
 
 import os
 import shutil
@@ -20,12 +20,12 @@ from worker.runtime.syscalls import MNT_DETACH, unmount
 
 _KERNEL = tuple(int(number) for number in os.uname().release.split(".")[:2])
 requires_erofs = pytest.mark.skipif(_KERNEL < (6, 12), reason="before Linux 6.12 images in files are not mounted")
-_PARENT_DIRS = {"files": "/dev/shm", "erofs": "/var/tmp"}  # tmpfs is fast with many files, but no place for images
+_PARENT_DIRS = {"files": "/dev/shm", "erofs": "/var/tmp"}  # tmpfs is faster but cannot back EROFS mounts
 
 
 @asynccontextmanager
 async def image_store(root: Path | None = None, form: str = "files") -> AsyncIterator[LocalImages]:
-    """A started store with layers of that form; with no `root` given its folder and mounts go away afterwards."""
+    """Yield a started store with the layer format `form`. Unless `root` is given, its directory and mounts are removed on exit."""
     folder = root or Path(tempfile.mkdtemp(prefix="shoal-store-", dir=_PARENT_DIRS[form]))
     store = LocalImages(Settings(root=folder, layer_format=form), EventBus())
     with warm.use_fork_server():
@@ -45,13 +45,13 @@ def unmount_and_remove(folder: Path) -> None:
 
 
 async def stream_chunks(data: bytes, chunk: int = 1 << 18) -> AsyncIterator[bytes]:
-    """An upload's bytes."""
+    """Yield `data` in chunks, like an upload."""
     for start in range(0, len(data), chunk):
         yield data[start : start + chunk]
 
 
 async def load(store: LocalImages, data: bytes) -> list[Image]:
-    """The images that an archive brought."""
+    """Load an archive and return its images."""
     return [store.resolve(step.id) async for step in store.load(stream_chunks(data)) if isinstance(step, LoadedImage)]
 
 
@@ -60,11 +60,11 @@ async def join_chunks(chunks: AsyncIterator[bytes]) -> bytes:
 
 
 def list_tree(folder: Path) -> set[str]:
-    """Relative paths of everything below `folder`."""
+    """Return the relative paths of everything below `folder`."""
     return {str(path.relative_to(folder)) for path in folder.rglob("*")}
 
 
 def leftover_temp_files(store: LocalImages) -> Iterable[Path]:
-    """What an operation that failed or ended must not leave behind."""
+    """Return the temporary files that no finished or failed operation may leave behind."""
     layout = store.components.layout
     return [*layout.layers.glob("tmp-*"), *layout.uploads.iterdir(), *layout.rootfs.glob("tmp-*")]

@@ -1,4 +1,7 @@
-"""An image store at work without an end, for tests that kill it: `python -m tests.harness.image_worker FOLDER` says "up" and begins."""
+"""Exercises an image store in an endless loop, for tests that kill it.
+
+`python -m tests.harness.image_worker FOLDER` prints "up" when it starts.
+"""
 
 import asyncio
 import os

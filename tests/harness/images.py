@@ -1,4 +1,4 @@
-"""Small images for tests, made in-process from the machine's static busybox: no registry, no build."""
+"""Creates small test images in-process from the host's static busybox, without a registry or a build."""
 
 import atexit
 import hashlib
@@ -13,7 +13,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-BUSYBOX = Path("/bin/busybox")  # of the package busybox-static
+BUSYBOX = Path("/bin/busybox")  # from the busybox-static package
 PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 _PASSWD = """root:x:0:0:root:/root:/bin/sh
@@ -26,7 +26,7 @@ _DIRECTORY_MODES |= {"usr/bin": 0o755, "var": 0o755, "var/tmp": 0o1777}
 
 
 def layer(files: Mapping[str, bytes | str | None], *, modes: Mapping[str, int] | None = None) -> bytes:
-    """A layer's tar: bytes are a file's content, a text is a symbolic link's target, None is a folder."""
+    """Return a layer tar. In `files`, bytes are file content, a string is a symlink target, and None is a directory."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w", format=tarfile.PAX_FORMAT) as tar:
         for name, content in files.items():
@@ -43,7 +43,7 @@ def layer(files: Mapping[str, bytes | str | None], *, modes: Mapping[str, int] |
 
 
 def archive(layers: Sequence[bytes], tags: Sequence[str], config: Mapping[str, Any] | None = None) -> bytes:
-    """A docker archive (what `docker load` reads) of one image with these layers, lowest first."""
+    """Return a `docker load` archive of one image with these layers, lowest first."""
     image = {
         "architecture": "amd64",
         "os": "linux",
@@ -60,7 +60,7 @@ def archive(layers: Sequence[bytes], tags: Sequence[str], config: Mapping[str, A
 
 @cache
 def busybox_layer() -> bytes:
-    """The layer of the busybox image: applets as hard links, as the official image has them."""
+    """Return the busybox layer, with applets as hard links as in the official image."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w", format=tarfile.PAX_FORMAT) as tar:
         for name, mode in _DIRECTORY_MODES.items():
@@ -77,7 +77,7 @@ def busybox_layer() -> bytes:
 
 @cache
 def busybox_archive() -> Path:
-    """A docker archive of busybox:latest (command `sh`), in a temporary folder that goes with this process."""
+    """Return the path of an archive of busybox:latest (command `sh`), which is deleted when this process exits."""
     folder = Path(tempfile.mkdtemp(prefix="shoal-images-"))
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
     path = folder / "busybox.tar"

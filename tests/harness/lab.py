@@ -1,18 +1,18 @@
-"""A formed cluster on a lab of hosts, for tests of failover, membership and chaos.
+"""Forms a cluster on a lab of hosts, for failover, membership and chaos tests.
 
     with lab(managers=3, workers=2) as made:
         made.cluster.ask("service", "create", "--detach", "--name", "web", "--replicas", "4", IMAGE, *SLEEP)
         made.cluster.until_running("web", 4)
         leader = made.cluster.leader()
-        leader.kill()                                   # a power cut; made.cut("manager1"), leader.freeze(), … : examples/lab/hosts.py
-        made.cluster.until(lambda: made.cluster.leader() != leader, "another one leads")
+        leader.kill()  # a power cut; see examples/lab/hosts.py for other faults
+        made.cluster.until(lambda: made.cluster.leader() != leader, "a new leader is elected")
         leader.start()
         made.cluster.until_ready()
 
-`made` is an `examples.lab.hosts.Lab` with the cluster on it (`made.cluster`, an `examples.lab.cluster.Cluster`): hosts are
-`made.managers`, `made.workers`, `made.host("worker1")`, each with `docker`, `shoal`, `run`, `kill`, `stop`, `start`, `freeze`, `thaw` and
-`fill`; links are `made.cut`, `drop`, `slow`, `heal`. The busybox image is loaded on every host. What fails raises LabError, a sentence.
-On the way out everything is taken away, and it is an error when the machine still holds anything of the lab.
+`made` is an `examples.lab.hosts.Lab`, and `made.cluster` is an `examples.lab.cluster.Cluster`. The hosts (`made.managers`,
+`made.workers`, `made.host("worker1")`) have `docker`, `shoal`, `run`, `kill`, `stop`, `start`, `freeze`, `thaw` and `fill`.
+`made.cut`, `drop`, `delay` and `heal` control the links. Every host has the busybox image. Failures raise LabError. On exit the
+lab is torn down, and any leaked resource fails the test.
 """
 
 import os
@@ -35,7 +35,7 @@ _TMPFS = Path("/dev/shm")
 
 class _WarmStartHost(Host):
     def launch(self, shoald: list[str]) -> None:
-        """From a stock of loaded modules: one that has the clock's library where hosts have clocks of their own."""
+        """Start shoald from a preloaded interpreter, which includes the clock library if hosts have separate clocks."""
         init, settings, library = self._require_init(), {}, ""
         if self.lab.blueprint.clocks:
             name, _, value = clock.install(self.root).partition("=")
@@ -44,7 +44,7 @@ class _WarmStartHost(Host):
             warm.launch(shoald, log.fileno(), init.pid, self.group.procs_files(), settings, library)
 
     def _clock(self) -> str:
-        """The library outside of all hosts: it outlives their power cuts."""
+        """Return the path of a clock library stored outside the hosts, so that it survives their power cuts."""
         library = self.lab.folder.path / clock.LIBRARY_PATH
         if not library.exists():
             library.parent.mkdir()
@@ -53,7 +53,7 @@ class _WarmStartHost(Host):
 
 
 class _ApiCluster(Cluster[Host]):
-    """Looks at the cluster by the API: tests do little else while they wait."""
+    """Queries the cluster through the API rather than the CLI, because tests spend most of their time polling."""
 
     def manages(self, machine: Host) -> bool:
         return bool(call_host_api(machine, "/nodes"))
@@ -93,7 +93,7 @@ def _manager_status(status: dict[str, Any]) -> str:
 
 
 class ClusterLab(Lab):
-    """A lab with a cluster on it."""
+    """Extends a lab with the cluster that runs on it."""
 
     host_kind = _WarmStartHost
 
@@ -107,7 +107,7 @@ class _ColdStartLab(ClusterLab):
 
 
 def call_host_api(host: Host, path: str, **query: Any) -> Any:
-    """An answer of a host's API, by no client's program, as `api.ask` has it. Raises LabError where that fails."""
+    """Call a host's API directly and return the decoded JSON. Raises LabError on failure."""
     try:
         return api.request_json(Path(host.url.removeprefix("unix://")), path, **query)
     except (OSError, AssertionError) as error:
@@ -115,13 +115,13 @@ def call_host_api(host: Host, path: str, **query: Any) -> Any:
 
 
 def service_containers(host: Host, service: str) -> list[str]:
-    """Short ids of a service's containers that run on a host."""
+    """Return the short IDs of a service's running containers on a host."""
     label = f"com.docker.swarm.service.name={service}"
     return [one["Id"][:12] for one in call_host_api(host, "/containers/json", filters={"label": [label]})]
 
 
 def tasks_on(host: Host) -> set[str]:
-    """Ids of the tasks whose containers run on a host, whatever the managers think."""
+    """Return the IDs of the tasks whose containers run on a host, regardless of the managers' view."""
     labels = [one["Labels"] for one in call_host_api(host, "/containers/json")]
     return {found["com.docker.swarm.task.id"] for found in labels if "com.docker.swarm.task.id" in found}
 
@@ -130,8 +130,11 @@ def tasks_on(host: Host) -> set[str]:
 def lab(
     managers: int = 3, workers: int = 2, *flags: str, form: bool = True, new: bool = False, **more: Any
 ) -> Iterator[ClusterLab]:
-    """A lab (with `form`, as one cluster whose nodes are all ready); `flags` are every shoald's, `more` is the Blueprint's.
-    With `new`, daemons and their children are new interpreters, as users have them."""
+    """Start a lab and, if `form` is set, form a cluster and wait until all nodes are ready.
+
+    `flags` are passed to every shoald, and `more` to the Blueprint. With `new`, daemons and their children start in fresh
+    interpreters, as in production.
+    """
     folder = Folder(_TMPFS / f"shoal-lab-{os.urandom(3).hex()}")
     made = (_ColdStartLab if new else ClusterLab).up(
         folder, Blueprint(managers=managers, workers=workers, flags=list(flags), **more)
@@ -148,7 +151,10 @@ def lab(
 
 
 def traces(folder: Folder, blueprint: Blueprint) -> list[str]:
-    """What this machine holds of a lab, by its own names: other labs and programs come and go meanwhile."""
+    """Return the resources that a lab left on this machine.
+
+    They are matched by name, because other labs and processes run concurrently.
+    """
     own = {BRIDGE, *(host.name for host in blueprint.hosts())}
     folders = [folder.path, *Path("/sys/fs/cgroup").glob(f"*/{folder.group}")]
     return [

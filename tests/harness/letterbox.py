@@ -1,6 +1,7 @@
-"""A server that keeps what it is sent, by HTTP and by mail: `python -m tests.harness.letterbox FOLDER`.
+"""Records notifications received over HTTP and SMTP: `python -m tests.harness.letterbox FOLDER`.
 
-It writes its ports to FOLDER/ports, and each message as a line of JSON to FOLDER/messages. While FOLDER/away exists it refuses all.
+The server writes its ports to FOLDER/ports and appends each message to FOLDER/messages as a JSON line. It rejects all messages
+while FOLDER/away exists.
 """
 
 import asyncio
@@ -38,7 +39,7 @@ class NotificationSink:
         return web.Response(text="taken")
 
     async def mail(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """As much of RFC 5321 as a client needs that sends one message."""
+        """Implement enough of RFC 5321 to receive one message."""
         to: list[str] = []
         writer.write(b"220 letterbox\r\n")
         with suppress(ConnectionError):

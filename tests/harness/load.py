@@ -1,4 +1,4 @@
-"""Requests from outside of a lab, each on a connection of its own, to its hosts in turn; none is tried again, all are counted.
+"""Sends HTTP requests from outside a lab to its hosts in turn. Each uses a new connection, is never retried, and is counted.
 
 with load(lab, 8080) as running:
     lab.cluster.ask("service", "update", …)
@@ -64,8 +64,10 @@ asyncio.run(main())
 
 
 class LoadResults:
-    """`answers`: how often each body came ("ok …") or what failed ("failed HOST at TIME after SECONDS: …"), TIME being when it
-    began, as time.time() tells it."""
+    """Counts request outcomes in `answers`.
+
+    The keys are "ok BODY" or "failed HOST at TIME after SECONDS: ERROR", where TIME is the request's start as a Unix timestamp.
+    """
 
     def __init__(self, shown: Path) -> None:
         self._shown = shown
@@ -84,7 +86,7 @@ class LoadResults:
 
     @property
     def failed_at(self) -> list[float]:
-        """When the requests that failed began."""
+        """Return the start times of the failed requests."""
         return sorted(float(text.split()[3]) for text, count in self.failures.items() for _ in range(count))
 
     @property
@@ -92,7 +94,7 @@ class LoadResults:
         return sum(self.answers.values()) if self._shown.exists() else 0
 
     def until(self, count: int, timeout: float = 120) -> None:
-        """Wait until so many requests are answered."""
+        """Wait until `count` requests have succeeded or failed."""
         until(lambda: self.count >= count, f"{count} requests are answered", timeout=timeout)
 
     def end(self, output: str) -> None:

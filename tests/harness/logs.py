@@ -1,4 +1,4 @@
-"""Logs for the conformance suites: each kind can be opened again and again on the same durable data."""
+"""Creates logs for the conformance suites. Each kind can be reopened repeatedly on the same data."""
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -17,7 +17,7 @@ LOG_KINDS = ("memory", "raft", "etcd")
 
 
 def log_opener(kind: str, folder: Path, snapshot_every: int = 1000) -> Callable[[], Log]:
-    """A function that opens the log of `kind` in `folder`."""
+    """Return a function that opens the log of `kind` in `folder`."""
     if kind == "raft":
         return lambda: raft(folder, snapshot_every)
     if kind == "etcd":
@@ -35,7 +35,7 @@ def etcd_log(urls: Sequence[str], prefix: str, member: str = "one", **options: A
 
 
 class Recorder:
-    """A machine that remembers what it was given, and refuses what begins with "bad"."""
+    """Implements a state machine that records applied entries and rejects those that start with "bad"."""
 
     def __init__(self) -> None:
         self.applied: list[tuple[int, bytes]] = []

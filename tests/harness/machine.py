@@ -1,4 +1,4 @@
-"""What a daemon may leave behind on a machine: one snapshot to compare before and after."""
+"""Detects leaked host resources by comparing snapshots taken before and after a test."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from worker.network.kernel import namespaces, nft
 T = TypeVar("T")
 MOUNTS = Path("/proc/self/mountinfo")
 _RUNTIMES = (b"conmon", b"crun", b"runc", b"haproxy")
-_EXECUTABLE_PREFIXES = ("conm", "crun", "runc", "hapr", "memf")  # a runtime may run from a copy of itself in memory
+_EXECUTABLE_PREFIXES = ("conm", "crun", "runc", "hapr", "memf")  # a runtime may run from a memfd copy
 
 
 def run(*command: str, check: bool = True, timeout: float = 120, stdin: str | None = None) -> str:
-    """Run a command; its standard output. AssertionError with its errors where it fails."""
+    """Run a command and return its standard output. Raises AssertionError with its output if it fails."""
     done = subprocess.run(command, capture_output=True, text=True, timeout=timeout, input=stdin, check=False)
     if check and done.returncode:
         raise AssertionError(f"{' '.join(command)} → {done.returncode}\n{done.stdout}{done.stderr}")
@@ -28,7 +28,7 @@ def run(*command: str, check: bool = True, timeout: float = 120, stdin: str | No
 
 
 def run_in_netns(path: Path, function: Callable[[], T]) -> T:
-    """Run `function` in a namespace, in a thread of its own."""
+    """Run `function` in a network namespace, on a separate thread."""
     result: list[T] = []
     thread = threading.Thread(target=lambda: result.append(namespaces.run_in(path, function)))
     thread.start()
@@ -38,7 +38,7 @@ def run_in_netns(path: Path, function: Callable[[], T]) -> T:
 
 @dataclass(frozen=True)
 class Snapshot:
-    """Everything below a daemon's folders and in its network namespace that should come and go with containers."""
+    """Lists the resources in a daemon's directories and network namespace that should exist only while containers do."""
 
     mounts: frozenset[str]
     links: frozenset[str]
@@ -48,8 +48,10 @@ class Snapshot:
     folders: frozenset[str]
 
     def differences(self, later: Snapshot) -> list[str]:
-        """One line for each thing that came or went, but for interfaces of containers that were removed before the first look: these end
-        in the kernel's own time."""
+        """Return one line per added or removed resource.
+
+        Removed veth interfaces are ignored, because the kernel deletes those of earlier containers asynchronously.
+        """
         found = []
         for name in ("mounts", "links", "cgroups", "processes", "folders"):
             before, after = getattr(self, name), getattr(later, name)
@@ -61,7 +63,9 @@ class Snapshot:
 
 
 def snapshot(folders: list[Path], netns: str, cgroup: str) -> Snapshot:
-    """Look at mounts below `folders`, links and nftables in `netns`, cgroups named `cgroup`, processes that use the folders."""
+    """Capture the mounts below `folders`, the links and nftables rules in `netns`, the cgroups below `cgroup`, and the processes
+    that use the directories.
+    """
     names = [str(folder) for folder in folders]
     links, ruleset = run_in_netns(Path("/run/netns", netns), _network_state)
     return Snapshot(
@@ -88,7 +92,7 @@ def mounts_below(folders: list[Path]) -> list[str]:
 
 
 def _network_state() -> tuple[frozenset[str], str]:
-    """Links, and nftables table by table, whatever order they were made in."""
+    """Return the link names and the nftables ruleset, sorted by table so that creation order does not matter."""
     text = nft.apply_script("list ruleset")
     tables = "\n".join(line for line in text.splitlines() if "counter" not in line).split("\ntable ")
     return frozenset(name for _, name in socket.if_nameindex()), "\ntable ".join(
@@ -101,7 +105,7 @@ def _cgroup_roots() -> list[Path]:
 
 
 def _subdirectories(path: Path) -> list[Path]:
-    """Folders that go while this looks are no error."""
+    """List subdirectories recursively, tolerating concurrent removal."""
     return [Path(folder) / name for folder, names, _ in os.walk(path) for name in names]
 
 
@@ -113,7 +117,7 @@ def _children(path: Path) -> list[Path]:
 
 
 def processes_of(folders: list[Path]) -> list[str]:
-    """Monitors, runtimes and proxies whose command line names one of the folders; the daemons themselves do not count."""
+    """Return the monitors, runtimes and proxies whose command line contains one of the directories. Daemons are excluded."""
     found = []
     for pid in _pids():
         if _executable_prefix(pid) in _EXECUTABLE_PREFIXES:
@@ -129,15 +133,15 @@ def _pids() -> list[str]:
 
 
 def _executable_prefix(pid: str) -> str:
-    """The beginning of its file's name, as cheaply as Python can: tests ask for every process of the machine, and often."""
+    """Return the first four characters of the executable's name. This must be cheap, because tests scan all processes often."""
     try:
         return os.readlink(f"/proc/{pid}/exe").rpartition("/")[2][:4]
-    except OSError:  # a thread of the kernel, or it has ended meanwhile
+    except OSError:  # a kernel thread, or the process has exited
         return ""
 
 
 def _command_line(pid: str) -> bytes:
-    """Its words apart by NUL."""
+    """Return the NUL-separated command line."""
     try:
         return Path(f"/proc/{pid}/cmdline").read_bytes()
     except OSError:
@@ -145,5 +149,5 @@ def _command_line(pid: str) -> bytes:
 
 
 def command_lines() -> str:
-    """Those of all processes of this machine; their words are apart by NUL."""
+    """Return the NUL-separated command lines of all processes, one per line."""
     return "\n".join(_command_line(pid).decode(errors="replace") for pid in _pids())

@@ -1,4 +1,4 @@
-"""One manager of a real cluster without its daemon: a store in memory, and its TLS port on loopback."""
+"""Runs one manager without its daemon, with an in-memory store and its TLS port on loopback."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -37,7 +37,7 @@ CLUSTER, MANAGER_ID = "cluster0", "manager0"
 
 
 class Manager:
-    """`address` is the port's; `changed` is told of what others do to the store."""
+    """Gives access to the manager's store and identity. `address` is that of its TLS port."""
 
     def __init__(self, store: StateStore, context: Context, identity: Identity) -> None:
         self.store = store
@@ -63,7 +63,7 @@ class Manager:
         await self.store.commit([Put(object) for object in objects])
 
     async def join(self, role: str = "worker", **wish: Any) -> Identity:
-        """A new node, by the way that every node takes."""
+        """Join a new node through the regular join protocol and return its identity."""
         token = getattr(self.tokens, role)
         key, csr = requests.generate_key_and_csr()
         root = await requests.fetch_root(self.address, token)
@@ -73,7 +73,7 @@ class Manager:
         return identity_of(answer, key)
 
     async def renew(self) -> None:
-        """The manager's own certificate, by what issues now; and the roots as they are now."""
+        """Renew the manager's certificate with the current CA and reload the trusted roots."""
         key, csr = requests.generate_key_and_csr()
         chain = await issue_certificate(self.cluster, self.context.vault, csr, Peer(MANAGER_ID, "manager", CLUSTER))
         keys = Keys(tls=key, cluster=self.context.vault.key)
@@ -81,7 +81,7 @@ class Manager:
         self.tls.reload(self.identity)
 
     async def step(self, loop: Loop | None = None) -> None:
-        """Let the loop, else the one that changes roots, work once."""
+        """Run one pass of `loop`, or of the root rotation loop by default."""
         loop, view = loop or RootRotationLoop(), self.store.view()
         for key in loop.start(view):
             await self.store.commit(loop.reconcile(view, key))  # type: ignore[arg-type]
@@ -100,7 +100,7 @@ def identity_of(answer: CertificateResponse, key: str) -> Identity:
 
 
 def issue_identity(server: Manager, peer: Peer, life: timedelta) -> Identity:
-    """A certificate that the cluster's root really signed."""
+    """Return an identity whose certificate is signed by the cluster's real root."""
     key, csr = requests.generate_key_and_csr()
     root = server.cluster.root_ca
     assert root is not None
@@ -116,7 +116,10 @@ def issue_identity(server: Manager, peer: Peer, life: timedelta) -> Identity:
 
 @asynccontextmanager
 async def manager(config: CAConfig | None = None) -> AsyncIterator[Manager]:
-    """Founds a cluster; beside the port's own paths, /shoal/v1/session, raft, guests and status answer who asks."""
+    """Create a cluster and serve its TLS port.
+
+    Stubs for the Raft, attachment and status paths return the caller's identity, and the session stub never completes.
+    """
     vault = Vault(bytes(32))
     async with open_store(MemoryLog()) as store:
         bare = Cluster(id=CLUSTER)
@@ -155,7 +158,7 @@ def _routes(context: Context) -> list[web.RouteDef]:
 
 
 async def _echo_peer(request: web.Request) -> web.Response:
-    """Who asks, and in a header by which of its ports: the same one is the same connection."""
+    """Return the caller's identity, with its source port in X-Port so that tests can detect connection reuse."""
     assert request.transport is not None
     answer = http.json_response(replace(request[PEER_KEY], begin=0.0))
     answer.headers["X-Port"] = str(request.transport.get_extra_info("peername")[1])
@@ -163,7 +166,7 @@ async def _echo_peer(request: web.Request) -> web.Response:
 
 
 async def endless_response(request: web.Request) -> web.StreamResponse:
-    """Begins an answer that does not end, as a session does not."""
+    """Start a response that never completes, like a session."""
     response = web.StreamResponse()
     await response.prepare(request)
     await response.write(b"begun")

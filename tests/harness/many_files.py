@@ -1,6 +1,7 @@
-"""A process with more files than select() can count, whose threads change nftables, ask netfilter and open files all at once.
+"""Changes nftables, queries netfilter and opens files concurrently, with more open descriptors than select() supports.
 
-In a network namespace of its own. It ends with 0 where all changes were made; libnftables aborts it where it gets a high number.
+Run it in a separate network namespace. It exits with 0 if all changes succeed. libnftables aborts the process if it gets a high
+descriptor number.
 """
 
 import os
@@ -37,7 +38,7 @@ def main() -> None:
 
         asking = threads.submit(poll_generation)
         while not asking.done() and last < min(most - 100, 4000):
-            last = os.open(os.devnull, os.O_RDONLY)  # it stays, as those of a container do
+            last = os.open(os.devnull, os.O_RDONLY)  # stays open, like a container's files
             time.sleep(0.002)
     for one in (*changes, asking):
         one.result()

@@ -1,9 +1,9 @@
-"""A host in a network namespace of its own, for tests that run parts of the daemon inside the test's process.
+"""Simulates a host with a network namespace, for tests that run daemon components in the test process.
 
     outside namespace (10.214.N.1, fd00:214:N::1) ── veth ── host's namespace (10.214.N.2, fd00:214:N::2)
 
-The test's main thread is inside the host's namespace while the context is open. Sockets are made inside any namespace by
-`socket_in`, so that no further processes are needed to play servers and clients.
+The test's main thread is in the host's namespace while the context is open. `socket_in` creates sockets in any namespace, so
+servers and clients need no extra processes.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ _TIMEOUT = 5.0
 
 
 class Host:
-    """Paths of the two namespaces, and the addresses at both ends of the wire between them."""
+    """Holds the paths of the two namespaces and the addresses at both ends of the veth pair."""
 
     def __init__(self, name: str) -> None:
         number = int(name, 16) % 250
@@ -73,7 +73,7 @@ def in_namespace(path: Path, *command: str) -> str:
 
 
 def socket_in(path: Path, address: str = "", *, udp: bool = False, version: int = 4) -> socket.socket:
-    """A non-blocking socket that belongs to the namespace; bound (and listening) where `address` names "host:port"."""
+    """Create a non-blocking socket in the namespace. If `address` ("host:port") is given, bind it and, for TCP, listen."""
 
     def create_socket() -> socket.socket:
         family = socket.AF_INET if version == 4 else socket.AF_INET6
@@ -92,7 +92,7 @@ def socket_in(path: Path, address: str = "", *, udp: bool = False, version: int 
 
 @asynccontextmanager
 async def greeter(path: Path, name: str, port: int = 80, *, version: int = 4) -> AsyncIterator[None]:
-    """A TCP server in the namespace that says "NAME CLIENT-ADDRESS" to everyone."""
+    """Run a TCP server in the namespace that sends "NAME CLIENT-ADDRESS" to every client."""
 
     async def greet(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(f"{name} {writer.get_extra_info('peername')[0]}".encode())
@@ -108,7 +108,7 @@ async def greeter(path: Path, name: str, port: int = 80, *, version: int = 4) ->
 
 
 async def call_greeter(path: Path, address: str, port: int = 80, *, timeout: float = _TIMEOUT) -> tuple[str, str]:
-    """Connect from a namespace to a greeter: (its name, our address as it saw it). Raises OSError, TimeoutError."""
+    """Connect to a greeter from a namespace, and return its name and the client address it saw. Raises OSError or TimeoutError."""
     sock = socket_in(path, version=6 if ":" in address else 4)
     with sock:
         async with asyncio.timeout(timeout):

@@ -1,4 +1,4 @@
-"""A process that opens and closes sandboxes until it is killed: python -m tests.harness.network_child ROOT STATE SEED."""
+"""Opens and closes sandboxes until it is killed: python -m tests.harness.network_child ROOT STATE SEED."""
 
 import asyncio
 import random
@@ -26,7 +26,7 @@ async def main(root: str, state: str, seed: str) -> None:
 
 
 async def _churn(networks: LocalNetworks, source: random.Random, number: int) -> None:
-    """Everything that changes something, in random order, for ever."""
+    """Run every mutating network operation in an endless loop, with random variations."""
     name = f"net{number}"
     while True:
         with suppress(ShoalError):

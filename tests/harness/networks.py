@@ -1,4 +1,4 @@
-"""LocalNetworks on a host of its own, with sandboxes in place of containers."""
+"""Runs a node's networking on an isolated host, with bare sandboxes instead of containers."""
 
 import os
 import shutil
@@ -24,7 +24,7 @@ from worker.node.events import EventBus
 
 
 class FakeControlPlane:
-    """A ControlPlane that gives the addresses from .100 on of the networks that it is told of."""
+    """Allocates addresses from .100 upward on the networks in `networks`."""
 
     def __init__(self) -> None:
         self.networks: dict[str, Network] = {}
@@ -53,7 +53,7 @@ class FakeControlPlane:
 
 
 class NetworkTestbed:
-    """A host with its networks. `networks` is replaced by `restart()`."""
+    """Holds an isolated host and its networks. `restart()` replaces `networks`."""
 
     def __init__(self, host: Host, settings: Settings) -> None:
         self.host = host
@@ -67,12 +67,12 @@ class NetworkTestbed:
         await self.networks.recover(running)
 
     async def restart(self, running: Sequence[str]) -> None:
-        """A new daemon on what the old one left."""
+        """Simulate a daemon restart on the existing state."""
         await self.networks.shut_down()
         await self.restart_after_end(running)
 
     async def restart_after_end(self, running: Sequence[str]) -> None:
-        """The same where the old one has been shut down."""
+        """Simulate a daemon restart after the caller has shut down the previous instance."""
         self.networks = LocalNetworks(self.settings, self.events, self.plane)
         await self.start(running)
 
@@ -91,7 +91,7 @@ class NetworkTestbed:
         return await self.networks.open(spec)
 
     def leftovers(self) -> list[str]:
-        """What containers and networks left behind: links, rules' elements, namespaces, files."""
+        """Return the links, namespaces and state files that containers and networks left behind."""
         links = run_in_netns(self.host.inside, socket.if_nameindex)
         found = [n for _, n in links if n not in ("lo", "eth0", self.settings.bridge_name)]
         for folder in ("netns", "network/sandboxes", "network/containers"):
@@ -114,7 +114,7 @@ async def network_testbed(*, dns: Sequence[str] = ()) -> AsyncIterator[NetworkTe
         finally:
             for record in here.settings.state.glob("netns/*"):
                 await here.networks.close(record.name)
-            await here.networks.remove_unused(set)  # or a process that serves an encrypted network would stay
+            await here.networks.remove_unused(set)  # otherwise an encrypted network's helper process would leak
             await here.networks.shut_down()
             shutil.rmtree(folder)
 
@@ -132,13 +132,13 @@ def address6(sandbox: Sandbox, network: str) -> str:
 
 
 def static_attachment(network: str, ipv4: str = "", **settings: object) -> Attachment:
-    """An attachment with a fixed address."""
+    """Return an attachment, with a static address if `ipv4` is given."""
     config = EndpointIPAMConfig(ipv4_address=ipv4) if ipv4 else None
     return Attachment(network=network, settings=EndpointSettings(ipam_config=config, **settings))  # type: ignore[arg-type]
 
 
 def spec_with_subnet(name: str, cidr: str, **options: object) -> NetworkSpec:
-    """A network with a subnet of the user's."""
+    """Return the spec of a network with a user-defined subnet."""
     assert ip_interface(cidr)
     ipam = IPAM(config=[IPAMPool(subnet=cidr)])
     return NetworkSpec(name=name, ipam=ipam, **options)  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""Pebble, the test server for ACME, with a DNS server that tests tell what to say."""
+"""Runs Pebble, the ACME test server, with a DNS server whose records tests can set."""
 
 import json
 import os
@@ -13,10 +13,11 @@ from tests.harness.machine import run
 from tests.harness.ports import free_port
 from tests.harness.wait import until
 
+# key ID, MAC key
 EAB_CREDENTIALS = (
     "kid-1",
     "zWNDZM6eQGHWpSRTPal5eIUYFTu7EajVIoguysqZ9wG44nMEtx3MUAsUDkMTQ12W",
-)  # an account that it knows
+)
 
 
 class Pebble:
@@ -67,7 +68,7 @@ class Pebble:
             yield
 
     def tell(self, path: str, **what: Any) -> None:
-        """To the DNS server: set-default-ipv4 ip=…, set-txt host=… value=…"""
+        """Call the DNS server's management API, for example `set-default-ipv4 ip=…` or `set-txt host=… value=…`."""
         run(*self._prefix, "curl", "-sSf", "-m", "30", "-d", json.dumps(what), f"{self.dns_told}/{path}")
 
 
@@ -82,8 +83,12 @@ def pebble(
     address: str = "127.0.0.1",
     dns: int = 0,
 ) -> Iterator[Pebble]:
-    """`http`: the port at which it asks for proofs. `prefix`: what runs a command in a network namespace, where it listens at `address`;
-    `dns`: at which port there, if that matters."""
+    """Run Pebble and its DNS server.
+
+    `http` is the port on which Pebble validates HTTP-01 challenges. `bound` requires external account binding. `prefix` is a
+    command prefix that enters a network namespace, where both servers listen on `address`. `dns` is the DNS port (0 picks a free
+    one).
+    """
     made = Pebble(folder, http, lifetime, bound, prefix, address, dns)
     with made.running():
         yield made

@@ -1,4 +1,4 @@
-"""The docker command line with its plugins buildx and compose (packaging/plugins fetches them), as users have it."""
+"""Runs the Docker CLI with its buildx and compose plugins, which packaging/plugins downloads."""
 
 import os
 import subprocess
@@ -13,13 +13,13 @@ PLUGINS = REPO / ".venv" / "docker" / "cli-plugins"
 
 
 def requires_plugin(plugin: str) -> pytest.MarkDecorator:
-    """Skips tests where the plugin is not there."""
+    """Return a mark that skips tests if the plugin is not installed."""
     there = (PLUGINS / f"docker-{plugin}").exists()
     return pytest.mark.skipif(not there, reason=f"{plugin} is not there: packaging/plugins fetches it")
 
 
 class DockerCli:
-    """Against one daemon; its configuration lies in `folder`."""
+    """Runs the Docker CLI against one daemon, with its configuration under `folder`."""
 
     def __init__(self, shoald: Daemon, folder: Path) -> None:
         self.shoald = shoald
@@ -53,5 +53,5 @@ class DockerCli:
         )
 
     def output(self, image: str, *command: str) -> str:
-        """What a command in a container of the image writes."""
+        """Run a command in a new container of the image and return its output."""
         return self.shoald.docker("run", "--rm", "--network", "none", image, *command)

@@ -1,4 +1,4 @@
-"""Ports on loopback for servers that start later: from below those that the kernel gives to clients, who would take them meanwhile."""
+"""Picks loopback ports for servers that start later, below the ephemeral range so that no client takes them in the meantime."""
 
 import os
 import random
@@ -7,12 +7,12 @@ from contextlib import suppress
 from itertools import count
 
 _FIRST_PORT, _LAST_PORT = 10_000, 32_000
-# Ports between the first ones of two workers: a server may be away for a moment, and come back to its port.
+# Offset between the port ranges of xdist workers, so that a restarting server gets its port back.
 _PORTS_PER_WORKER = 2_000
 
 
 def _start_offset() -> int:
-    """Each run begins elsewhere."""
+    """Return this worker's starting offset, which is random for each test run."""
     run, worker = os.environ.get("PYTEST_XDIST_TESTRUNUID", ""), os.environ.get("PYTEST_XDIST_WORKER", "gw0")
     return random.Random(run or None).randrange(_LAST_PORT) + _PORTS_PER_WORKER * int(worker.removeprefix("gw"))
 
@@ -21,7 +21,7 @@ _offsets = count(_start_offset())
 
 
 def free_port() -> int:
-    """Another one each time."""
+    """Return an unused port, a different one on each call."""
     while True:
         port = _FIRST_PORT + next(_offsets) % (_LAST_PORT - _FIRST_PORT)
         with suppress(OSError), socket.create_server(("127.0.0.1", port)):

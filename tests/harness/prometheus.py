@@ -1,4 +1,4 @@
-"""A real Prometheus with the project's alert rules, in which minutes are seconds, over daemons that answer on UNIX sockets."""
+"""Runs a real Prometheus that scrapes daemons on UNIX sockets and evaluates the project's alert rules with shortened durations."""
 
 import json
 import re
@@ -19,12 +19,13 @@ from tests.harness.ports import free_port
 from tests.harness.wait import until
 
 RULES = Path(__file__).parents[2] / "packaging" / "monitoring" / "alerts.yaml"
+# divisors of `for:` durations and range windows
 FOR_DIVISOR, RANGE_DIVISOR = (
     60,
     20,
-)  # how much shorter the time is for which something has to last, and the one that is looked back
+)
 _SECONDS_PER_UNIT = {"m": 60, "h": 3600}
-SocketLocator = Callable[[], Path]  # a daemon's socket, which another run of its host has elsewhere
+SocketLocator = Callable[[], Path]  # returns a daemon's socket, which moves when its host restarts
 
 
 class Prometheus:
@@ -36,11 +37,11 @@ class Prometheus:
             return json.load(answer)["data"]
 
     def firing(self) -> list[dict[str, str]]:
-        """Labels of the alerts that fire now, `alertname` among them."""
+        """Return the labels of all firing alerts, including `alertname`."""
         return [alert["labels"] for alert in self.ask("alerts")["alerts"] if alert["state"] == "firing"]
 
     def until_fires(self, alert: str, cause: Callable[[], object] = lambda: None, **labels: str) -> None:
-        """`cause` is done again and again meanwhile."""
+        """Wait until the alert fires, calling `cause` before each poll."""
         wanted = {"alertname": alert, **labels}.items()
 
         def fires() -> bool:
@@ -52,7 +53,7 @@ class Prometheus:
 
 @contextmanager
 def prometheus(folder: Path, jobs: Mapping[str, Mapping[str, SocketLocator]]) -> Iterator[Prometheus]:
-    """`jobs`: by name, and in each the instances."""
+    """Run Prometheus. `jobs` maps each job name to its instances by name."""
     with ExitStack() as stack:
         scraped = [
             {"job_name": job, "static_configs": [_target(stack.enter_context(_relay_metrics(where)), name)]}
@@ -85,7 +86,7 @@ def prometheus(folder: Path, jobs: Mapping[str, Mapping[str, SocketLocator]]) ->
 
 
 def shorten_durations(rules: str) -> str:
-    """The rules with shorter times; thresholds are as they were."""
+    """Return the rules with shorter durations and unchanged thresholds."""
 
     def divide_by(factor: int) -> Callable[[re.Match[str]], str]:
         return lambda found: f"{found[1]}{int(found[2]) * _SECONDS_PER_UNIT[found[3]] // factor}s"
@@ -108,7 +109,7 @@ def _is_ready(port: int) -> bool:
 
 @contextmanager
 def _relay_metrics(where: SocketLocator) -> Iterator[int]:
-    """A port on loopback that answers as the socket does, and with nothing where nobody listens."""
+    """Yield a loopback port that relays /metrics from the socket, and closes connections if the daemon is down."""
 
     class Answer(socketserver.BaseRequestHandler):
         def handle(self) -> None:

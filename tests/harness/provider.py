@@ -1,4 +1,4 @@
-"""An OpenID Connect provider on loopback that signs real tokens. Whoever opens its page is signed in at once, as `claims` say."""
+"""Runs an OpenID Connect provider on loopback that signs real tokens. Every authorization request succeeds immediately."""
 
 import base64
 import hashlib
@@ -18,8 +18,11 @@ CLIENT_ID, CLIENT_SECRET = "shoal", "a secret: ä%"
 
 
 class FakeOidcProvider:
-    """`claims` are the person's, None once he is gone; `changed` is laid over the ID token's; `told`: whether that has all claims, else
-    the user's endpoint."""
+    """Issues tokens for a single user.
+
+    `claims` holds the user's claims, or None if the user was deleted. `changed` overrides claims in the ID token. If `told` is
+    true, the ID token carries all claims; otherwise clients must query the userinfo endpoint.
+    """
 
     def __init__(self, issuer: str) -> None:
         self.issuer = issuer

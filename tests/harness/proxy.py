@@ -1,4 +1,4 @@
-"""A TCP proxy whose connections can freeze, as those to a stopped process or over a dead link do: open, and silent."""
+"""Provides a TCP proxy that can freeze its connections: they stay open but silent, as with a stopped process or a dead link."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 
 
 class FreezableProxy:
-    """Forwards to `target` (host:port) at `address`, while it is not frozen."""
+    """Listens on `address` and forwards to `target` (host:port) unless frozen."""
 
     def __init__(self, target: str) -> None:
         self.address = ""

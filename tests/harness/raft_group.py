@@ -1,4 +1,4 @@
-"""A group of managers' Raft logs in one process: real time and disks, over a network that can be cut."""
+"""Runs a Raft group in one process, with real time and disks, over a network that can be partitioned."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ OPTIONS = RaftOptions(tick=0.01, patience=400, snapshot_every=20, keep=5, core=S
 
 
 class InProcessTransport:
-    """One member's transport: function calls, as strict about incarnations as the real one."""
+    """Carries one member's messages by function calls, checking incarnations as strictly as the real transport."""
 
     def __init__(self, network: InProcessNetwork, member: str) -> None:
         self._network = network
@@ -57,7 +57,10 @@ class InProcessTransport:
 
 
 class InProcessNetwork:
-    """Function calls. `up`: the incarnation of each member that runs, and what takes its messages. `cut`: who is cut off."""
+    """Connects members by function calls.
+
+    `up` maps each running member to its incarnation and delivery callback. `cut` holds the partitioned members.
+    """
 
     def __init__(self) -> None:
         self.up: dict[str, tuple[str, Callable[[Message], None]]] = {}
@@ -75,7 +78,7 @@ class InProcessNetwork:
         if message.to not in self.up or {message.sender, message.to} & self.cut:
             return False
         incarnation, deliver = self.up[message.to]
-        if message.sender in self.up:  # whoever hears from a member learns its incarnation
+        if message.sender in self.up:  # the receiver learns the sender's incarnation
             self.lines[message.to].incarnations.setdefault(message.sender, self.up[message.sender][0])
         if incarnations.get(message.to, "") != incarnation:
             return False
@@ -84,7 +87,7 @@ class InProcessNetwork:
 
 
 class PartitionableTransport(Peers):
-    """The real transport, except towards and from members that are cut off."""
+    """Extends the real transport to drop messages to and from partitioned members."""
 
     def __init__(self, network: TlsNetwork, member: str, tls: Tls) -> None:
         super().__init__(member, network.address(member), context=lambda: tls.client, identify=node_id)
@@ -110,14 +113,14 @@ def node_id(request: web.Request) -> str | None:
 
 
 class TlsNetwork:
-    """Mutual TLS on loopback: each of `ids` listens, whether its log runs or not."""
+    """Connects members by mutual TLS on loopback. Each of `ids` listens even while its log is stopped."""
 
     def __init__(self, *ids: str) -> None:
         self.root = RootIssuer()
         self.tls = {id: Tls(self.root.identity(id)) for id in ids}
         self._ports: dict[str, int] = {}
         self._peers: dict[str, PartitionableTransport | None] = dict.fromkeys(ids)
-        self.routes: dict[str, list[web.RouteDef]] = {}  # what a member serves beside its transport
+        self.routes: dict[str, list[web.RouteDef]] = {}  # served in addition to the Raft transport
         self.cut: set[str] = set()
 
     @asynccontextmanager
@@ -159,7 +162,7 @@ Network = InProcessNetwork | TlsNetwork
 
 
 class RaftGroup:
-    """Members by id, over `network`."""
+    """Starts and stops Raft members by ID on `network`."""
 
     def __init__(self, folder: Path, network: Network, options: RaftOptions = OPTIONS) -> None:
         self._folder = folder
@@ -202,14 +205,14 @@ class RaftGroup:
         return log
 
     async def stop(self, id: str) -> None:
-        """A clean end, as by SIGTERM."""
+        """Shut down a member gracefully, as SIGTERM does."""
         del self.logs[id]
         life, end = self._lives.pop(id)
         end.set()
         await life
 
     async def kill(self, id: str) -> None:
-        """An end without goodbye."""
+        """Stop a member abruptly, without notifying its peers."""
         self.logs[id]._require_node().stop()
         await self.stop(id)
 
@@ -218,20 +221,20 @@ class RaftGroup:
             await self.stop(id)
 
     async def join(self, id: str) -> RaftLog:
-        """Start `id` with an empty folder, and let the leader add it."""
+        """Start `id` with an empty directory and have the leader add it."""
         log = await self.start(id, joins=True)
         leader = await self.leader()
         await self.logs[leader].add(id, self.address(id), log.incarnation)
         return log
 
     async def begin(self, *ids: str) -> None:
-        """A group of one that grows to `ids`."""
+        """Bootstrap a group with the first of `ids` and join the rest."""
         await self.start(ids[0])
         for id in ids[1:]:
             await self.join(id)
 
     async def leader(self, *among: str) -> str:
-        """Who leads of `among` (of all, where none are named), once somebody does."""
+        """Wait for a leader among the given members (default: all) and return its ID."""
         found: list[str] = []
 
         def has_leader() -> bool:
@@ -246,7 +249,7 @@ class RaftGroup:
         return [id for id in self.logs if id != leader]
 
     async def equal(self, *among: str) -> None:
-        """Until all have applied the same."""
+        """Wait until the given members (default: all) have applied the same entries."""
         ids = among or tuple(self.logs)
         await eventually(lambda: len({tuple(self.machines[id].applied) for id in ids}) == 1)
 

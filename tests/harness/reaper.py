@@ -1,4 +1,4 @@
-"""A stand-in for the helper image of testcontainers, which removes what a test run leaves: it takes orders and acknowledges them."""
+"""Builds a stub of Ryuk, the testcontainers cleanup image. The stub only acknowledges requests."""
 
 from tests.harness.images import archive, busybox_layer, layer
 
@@ -10,7 +10,7 @@ exec nc -ll -p 8080 -e sh -c 'while read -r line; do echo "$line" >&2; echo ACK;
 
 
 def reaper_archive() -> bytes:
-    """What `docker load` reads."""
+    """Return the image as an archive for `docker load`."""
     return archive(
         [busybox_layer(), layer({"reaper": _SCRIPT})],
         [REAPER_IMAGE],

@@ -1,4 +1,4 @@
-"""Registries for tests: one in the test's own process that can be told to misbehave, and Debian's docker-registry."""
+"""Provides two test registries: an in-process one with fault injection, and Debian's docker-registry."""
 
 import base64
 import gzip
@@ -22,7 +22,7 @@ from tests.harness.wait import until
 
 OCI = "application/vnd.oci.image."
 BASIC_AUTH_HEADER = "Basic " + base64.b64encode(b"me:right").decode()
-IDENTITY_TOKEN = "long"  # stands for the account
+IDENTITY_TOKEN = "long"  # equivalent to the credentials above
 FaultHook = Callable[[web.Request, bytes], web.StreamResponse | None]
 
 
@@ -31,17 +31,19 @@ def digest_of(data: bytes) -> str:
 
 
 class FakeRegistry:
-    """Serves `blobs` and `manifests` (by tag and digest). `faults` see each GET of a blob first, and may
-    answer it; they see each upload that begins or has come, too."""
+    """Serves `blobs` and `manifests` (by tag and digest).
+
+    Each hook in `faults` can override the response to a blob GET, the start of an upload or a completed upload.
+    """
 
     def __init__(self) -> None:
         self.blobs: dict[str, bytes] = {}
         self.manifests: dict[str, tuple[str, bytes]] = {}
         self.faults: list[FaultHook] = []
-        self.token = ""  # asked for as Bearer where it is set
+        self.token = ""  # if set, required as the bearer token
         self.requests: list[tuple[str, str, dict[str, str]]] = []
         self.host = ""
-        self.refuses_heads = False  # of manifests
+        self.refuses_heads = False  # rejects HEAD requests for manifests
 
     def put(self, data: bytes) -> dict[str, Any]:
         self.blobs[digest_of(data)] = data
@@ -50,7 +52,7 @@ class FakeRegistry:
     def image(
         self, tag: str, layers: Sequence[bytes], *, pack: str = "gzip", architecture: str = "amd64"
     ) -> dict[str, Any]:
-        """An OCI image of these tars; its descriptor."""
+        """Store an OCI image made of the given layer tars and return its descriptor."""
         packed = [{"gzip": gzip.compress, "zstd": zstandard.compress, "": bytes}[pack](data) for data in layers]
         config = {
             "architecture": architecture,
@@ -74,11 +76,11 @@ class FakeRegistry:
         return {"mediaType": kind, "digest": digest_of(data), "size": len(data)}
 
     def layers(self, tag: str) -> list[str]:
-        """The digests of an image's layers."""
+        """Return the digests of an image's layers."""
         return [layer["digest"] for layer in json.loads(self.manifests[tag][1])["layers"]]
 
     def gets(self, digest: str) -> list[dict[str, str]]:
-        """The headers of each GET of a blob."""
+        """Return the headers of each GET request for a blob."""
         return [headers for method, path, headers in self.requests if method == "GET" and path.endswith(digest)]
 
     async def _manifest(self, request: web.Request) -> web.StreamResponse:
@@ -136,7 +138,7 @@ class FakeRegistry:
 
     @asynccontextmanager
     async def serve(self) -> AsyncIterator[str]:
-        """On a free port of loopback; its host:port."""
+        """Serve on a free loopback port and yield host:port."""
         app = web.Application(middlewares=[self._door], client_max_size=1 << 30)
         app.add_routes(
             [
@@ -178,9 +180,9 @@ def docker_registry(
     tls: tuple[Path, Path] | None = None,
     clients: Path | None = None,
 ) -> Iterator[Path]:
-    """Debian's docker-registry on loopback in the daemon's namespace; its data folder.
+    """Run Debian's docker-registry on loopback in the daemon's namespace and yield its data directory.
 
-    `tls`: certificate and key; `clients`: the CA of the certificates that clients need then.
+    `tls` is a certificate and key. With it, `clients` is the CA that must have signed client certificates.
     """
     folder = Path(tempfile.mkdtemp(prefix="shoal-registry-", dir="/dev/shm"))
     http: dict[str, Any] = {"addr": f"127.0.0.1:{port}"}

@@ -1,4 +1,4 @@
-"""A client of a registry's distribution API, as small as that: requests with their whole answers, and images made of nothing."""
+"""Provides a minimal client of the OCI distribution API that buffers whole responses and pushes synthetic images."""
 
 from __future__ import annotations
 
@@ -43,13 +43,13 @@ class RegistryResponse(NamedTuple):
 
     @property
     def codes(self) -> list[str]:
-        """The specification's error codes."""
+        """Return the OCI error codes in the body."""
         assert self.headers["Content-Type"].startswith("application/json")
         return [error["code"] for error in self.json["errors"]]
 
 
 class RegistryClient:
-    """Of one repository."""
+    """Sends requests for one repository."""
 
     def __init__(self, http: aiohttp.ClientSession, url: str, repository: str) -> None:
         self.url = url
@@ -62,7 +62,7 @@ class RegistryClient:
     async def ask(
         self, method: str, path: str, data: Any = None, headers: Mapping[str, str] | None = None
     ) -> RegistryResponse:
-        """`path` below the repository, or a place that the registry told."""
+        """Send a request. `path` is relative to the repository, or a location returned by the registry."""
         place = f"/v2/{self.repository}/{path}"
         url = (
             URL(path, encoded=True)
@@ -74,7 +74,7 @@ class RegistryClient:
             return RegistryResponse(answer.status, answer.headers, await answer.read())
 
     async def begin(self) -> str:
-        """A new upload's place."""
+        """Start an upload and return its location."""
         answer = await self.ask("POST", "blobs/uploads/", headers={"Content-Length": "0"})
         assert answer.status == 202
         return answer.headers["Location"]
@@ -95,7 +95,7 @@ class RegistryClient:
         return await self.ask("PUT", f"manifests/{reference or digest_of(data)}", data, {"Content-Type": kind})
 
     async def put_image(self, reference: str = "", *layers: bytes, **fields: Any) -> bytes:
-        """Its manifest."""
+        """Push an image and return its manifest."""
         config = json.dumps({"layers": len(layers)}).encode()
         for blob in (config, *layers):
             await self.put_blob(blob)

@@ -1,5 +1,8 @@
-"""The cluster's registry without daemons: real registries listening on loopback, over the content stores of their nodes and one
-manager's store with all its loops. Nodes give one another blobs by reading from each other's folders."""
+"""Runs the cluster registry without daemons.
+
+Real registries listen on loopback, backed by per-node content stores and one manager store with all control loops. Nodes transfer
+blobs by reading each other's directories.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +50,7 @@ from worker.sharing.supply import BlobRequest, Upstream
 
 
 class FakeManagerClient:
-    """As worker/api/registry.py's, for one node. While `away` no manager can be asked."""
+    """Replaces the manager client of worker/api/registry.py for one node. While `away` is set, every request fails."""
 
     def __init__(self, node_id: str, client: TestClient[Any, Any]) -> None:
         self.node_id = node_id
@@ -66,7 +69,7 @@ class FakeManagerClient:
 
 
 class RegistryNode:
-    """One node's registry at `url`."""
+    """Holds one node's registry, which listens at `url`."""
 
     def __init__(
         self,
@@ -127,7 +130,7 @@ class RegistryGroup:
         self.nodes = nodes
 
     async def set_state(self, node: str, state: str) -> None:
-        """`state` is "ready" or "down": then nobody reaches its blobs either."""
+        """Set a node's state to "ready" or "down". The blobs of a down node are unreachable."""
         self.nodes[node].up = state == "ready"
         found = self.store.view().get(Node, node)
         assert found is not None
@@ -138,7 +141,7 @@ class RegistryGroup:
         return sorted(content.holders) if content else []
 
     async def assign(self) -> None:
-        """What sessions do: bring each node what it is to hold, for ever."""
+        """Send each node its assigned blobs after every store change, as sessions do. Never returns."""
         events = self.store.watch()
         while True:
             view = self.store.view()
@@ -150,7 +153,7 @@ class RegistryGroup:
 
 @asynccontextmanager
 async def registry_group(*names: str, caches: Sequence[str] = ()) -> AsyncIterator[RegistryGroup]:
-    """Registries of the named nodes, on free ports of loopback."""
+    """Run a registry for each named node on a free loopback port."""
     async with AsyncExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-registry-", dir="/dev/shm")))
         store = await stack.enter_async_context(open_store(MemoryLog()))

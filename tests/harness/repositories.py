@@ -1,4 +1,4 @@
-"""Git repositories that tests write to, and serve as plain files."""
+"""Creates Git repositories that tests commit to and serve as static files."""
 
 from pathlib import Path
 
@@ -6,7 +6,7 @@ from tests.harness.machine import run
 
 
 class GitRepository:
-    """With a branch `main`; below `.git` is all that a web server has to give."""
+    """Wraps a repository with a `main` branch. A static web server only needs to serve its `.git` directory."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -17,7 +17,7 @@ class GitRepository:
         return run("git", "-C", str(self.folder), "-c", "user.name=n", "-c", "user.email=e@x", *words).strip()
 
     def commit(self, files: dict[str, str]) -> str:
-        """The commit's name."""
+        """Commit the files and return the commit hash."""
         for name, text in files.items():
             (self.folder / name).parent.mkdir(exist_ok=True)
             (self.folder / name).write_text(text)

@@ -1,6 +1,6 @@
-"""Rolling updates of a service under load from all hosts of a lab: how many requests were answered, and which failed.
+"""Runs rolling updates of a service under load through all lab hosts, and counts successful and failed requests.
 
-python -m tests.harness.rolling --requests 20000          # stop-first and start-first, as root; several minutes
+python -m tests.harness.rolling --requests 20000  # stop-first and start-first; needs root, takes minutes
 """
 
 import argparse
@@ -13,17 +13,17 @@ from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers
 from tests.harness.load import load
 
 PORT = 8084
-# Answers with its version; told to stop, it first finishes what has come in, and takes no longer than that.
+# Responds with its version. On SIGTERM it briefly finishes in-flight requests, then exits.
 GRACEFUL_WEB_COMMAND = (
     "sh", "-c", 'trap "sleep .1; exit" TERM; mkdir /www; echo $V >/www/index.html; httpd -f -p 80 -h /www & wait; wait',
 )  # fmt: skip
 HEALTH_FLAGS = ("--health-cmd", "wget -qO- http://127.0.0.1/", "--health-interval", "10s")
-HEALTH_FLAGS += ("--health-start-period", "30s", "--health-start-interval", "500ms")  # often only until it is healthy
+HEALTH_FLAGS += ("--health-start-period", "30s", "--health-start-interval", "500ms")  # frequent only until healthy
 
 
 @contextmanager
 def web_service(lab: ClusterLab, count: int, *flags: str) -> Iterator[None]:
-    """The service `web` of version 1, published at PORT."""
+    """Run version 1 of the service `web`, published on PORT."""
     words = ("service", "create", "--detach", "--no-resolve-image", "--name", "web", "--replicas", str(count))
     lab.cluster.ask(
         *words, "--publish", f"{PORT}:80", "--env", "V=1", *HEALTH_FLAGS, *flags, "busybox", *GRACEFUL_WEB_COMMAND
@@ -40,7 +40,7 @@ def web_service(lab: ClusterLab, count: int, *flags: str) -> Iterator[None]:
 
 
 def update_to_version(lab: ClusterLab, version: int, order: str) -> None:
-    """Until all tasks are of the version."""
+    """Update the service to `version` and wait until the update completes."""
     words = ("service", "update", "--detach", "--no-resolve-image", "--update-order", order)
     lab.cluster.ask(*words, "--update-monitor", "100ms", "--env-add", f"V={version}", "web")
 
@@ -55,7 +55,7 @@ def update_to_version(lab: ClusterLab, version: int, order: str) -> None:
 def run_rolling_updates(
     lab: ClusterLab, order: str, requests: int, *flags: str, updates: int = 2, replicas: int = 4
 ) -> dict[str, int]:
-    """Update the service so often, or until so many requests were answered; what was answered, and what failed."""
+    """Update the service at least `updates` times and until `requests` requests were made. Return counts by response or failure."""
     with web_service(lab, replicas, *flags):
         with load(lab, PORT) as running:
             version = 2

@@ -1,5 +1,6 @@
-"""A process that makes, starts, execs in, kills and deletes the container "c" until it is killed itself:
-python -m tests.harness.runtime_child FOLDER RUNTIME.
+"""Creates, starts, execs in, kills and deletes the container "c" in a loop until the process is killed.
+
+Usage: python -m tests.harness.runtime_child FOLDER RUNTIME
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""SCTP packets by hand, for kernels that forward SCTP but offer programs none: an association's first two packets."""
+"""Builds the first two packets of an SCTP handshake, for kernels that forward SCTP but offer no SCTP sockets."""
 
 import socket
 import struct
@@ -6,19 +6,19 @@ from typing import NamedTuple
 
 INIT, INIT_ACK = 1, 2
 _POLYNOMIAL = 0x82F63B78  # CRC-32C, reflected
-_COOKIE = struct.pack("!HH4s", 7, 8, b"cake")  # the parameter that an INIT ACK must have
+_COOKIE = struct.pack("!HH4s", 7, 8, b"cake")  # State Cookie, mandatory in an INIT ACK
 
 
 class Packet(NamedTuple):
     source: int
     target: int
-    tag: int  # verification tag: 0 for an INIT, elsewise what the other side asked for
+    tag: int  # verification tag: 0 in an INIT, otherwise the peer's initiate tag
     chunk: int
-    initiate: int  # the tag that the sender asks for
+    initiate: int  # the tag that the sender expects in replies
 
 
 def pack(packet: Packet) -> bytes:
-    """A packet with one INIT or INIT ACK chunk (RFC 9260) and a right checksum."""
+    """Encode a packet with one INIT or INIT ACK chunk (RFC 9260) and a valid checksum."""
     more = _COOKIE if packet.chunk == INIT_ACK else b""
     chunk = struct.pack("!BBHIIHHI", packet.chunk, 0, 20 + len(more), packet.initiate, 65536, 1, 1, 1) + more
     head = struct.pack("!HHI", packet.source, packet.target, packet.tag)
@@ -26,7 +26,7 @@ def pack(packet: Packet) -> bytes:
 
 
 def unpack(data: bytes) -> Packet:
-    """Of what a raw socket received, with its IPv4 header. AssertionError where the checksum is wrong."""
+    """Decode a packet from a raw socket, including its IPv4 header. Raises AssertionError on a bad checksum."""
     data = data[(data[0] & 15) * 4 :]
     source, target, tag, checksum = struct.unpack("!HHI4s", data[:12])
     assert checksum == struct.pack("<I", _crc32c(data[:8] + bytes(4) + data[12:])), "wrong checksum"
@@ -38,7 +38,10 @@ def raw_socket() -> socket.socket:
 
 
 def associate(client: socket.socket, server: socket.socket, address: str, port: int, target: int) -> None:
-    """Greet `address:port` and be answered from there, by a server that sees the port `target`. AssertionError, TimeoutError."""
+    """Send an INIT to `address:port`, and check that the server receives it on port `target` and that the reply comes from `address:port`.
+
+    Raises AssertionError or TimeoutError.
+    """
     client.settimeout(20)
     server.settimeout(20)
     asked = Packet(source=5000, target=port, tag=0, chunk=INIT, initiate=7)

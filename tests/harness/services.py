@@ -1,4 +1,4 @@
-"""Services of one daemon as tests look at them: by the docker command line and docker-py, waiting for what must come about."""
+"""Manages and waits for the services of one daemon through the Docker CLI and docker-py."""
 
 import http.client
 import re
@@ -15,14 +15,14 @@ from tests.harness.wait import until
 
 IMAGE = "busybox:latest"
 SLEEP = ("sleep", "100000")
-WEB = ("sh", "-c", "mkdir /www; hostname >/www/index.html; exec httpd -f -p 80 -h /www")  # answers with its own name
+WEB = ("sh", "-c", "mkdir /www; hostname >/www/index.html; exec httpd -f -p 80 -h /www")  # serves its hostname
 FAST_RESTART_FLAGS = ("--stop-signal", "KILL", "--restart-delay", "0s")
 
 Task = dict[str, Any]
 
 
 class Services:
-    """What is asked of one daemon's services. Names are services' names."""
+    """Operates on one daemon's services, identified by name."""
 
     def __init__(self, daemon: Daemon) -> None:
         self.daemon = daemon
@@ -32,12 +32,12 @@ class Services:
         self.api.close()
 
     def create(self, name: str, *options: str, command: tuple[str, ...] = SLEEP) -> str:
-        """`docker service create`, without waiting; its id."""
+        """Run `docker service create` without waiting and return the service ID."""
         words = ("service", "create", "--detach", "--quiet", "--no-resolve-image", "--name", name, *FAST_RESTART_FLAGS)
         return self.daemon.docker(*words, *options, IMAGE, *command).strip()
 
     def create_of(self, container: dict[str, Any], **more: Any) -> str:
-        """By the API, for what Docker's clients do not know; its id."""
+        """Create a service through the API, for fields that Docker clients do not support, and return its ID."""
         template = {
             "ContainerSpec": {"Image": IMAGE, "Command": [*SLEEP], "StopSignal": "SIGKILL", **container},
             "RestartPolicy": {"Condition": "any", "Delay": 0},
@@ -51,13 +51,13 @@ class Services:
         self.daemon.docker("service", "update", "--detach", "--quiet", "--no-resolve-image", *options, name)
 
     def remove(self, name: str) -> None:
-        """Remove the service and wait until its containers are gone."""
+        """Remove the service and wait until its containers are deleted."""
         self.daemon.status(f"/services/{name}", "DELETE")
         until(lambda: not self.containers(name, all=True), f"the containers of {name} are gone")
 
     @contextmanager
     def service(self, name: str, *options: str, command: tuple[str, ...] = SLEEP) -> Iterator[str]:
-        """A service for the length of a block; its id."""
+        """Create a service for the duration of the block and yield its ID."""
         id = self.create(name, *options, command=command)
         try:
             yield id
@@ -65,7 +65,7 @@ class Services:
             self.remove(name)
 
     def leftovers(self, before: Snapshot) -> list[str]:
-        """What has come since, but for the bridge of the ingress network, which stays once it was needed."""
+        """Return the host changes since `before`, except for the ingress bridge, which persists once created."""
         ingress = self.daemon.ask("/networks/ingress")["Id"]
         found = before.differences(self.daemon.snapshot())
         return [line for line in found if line != f"links: new br-{ingress[:12]}"]
@@ -79,7 +79,7 @@ class Services:
         return found
 
     def tasks(self, name: str) -> list[Task]:
-        """Newest first."""
+        """Return the service's tasks, newest first."""
         found: list[Task] = self.daemon.ask("/tasks", filters={"service": [name]})
         return sorted(found, key=lambda task: str(task["CreatedAt"]), reverse=True)
 
@@ -98,7 +98,7 @@ class Services:
     def until_running(
         self, name: str, count: int, which: Callable[[Task], bool] = lambda task: True, *, timeout: float = 60
     ) -> list[Task]:
-        """Wait until exactly `count` tasks are wanted and run, all of them `which`; those tasks."""
+        """Wait until exactly `count` tasks should be running and all of them run and satisfy `which`. Return those tasks."""
 
         def converged_tasks() -> list[Task] | None:
             wanted = [task for task in self.tasks(name) if task["DesiredState"] == "running"]
@@ -112,7 +112,7 @@ class Services:
             raise AssertionError(f"{error}\n{shown}\n{self.daemon.tail()}") from None
 
     def until_update(self, name: str, state: str, *, timeout: float = 60) -> dict[str, Any]:
-        """Wait for the state of the service's update; its UpdateStatus."""
+        """Wait until the service's update reaches `state` and return its UpdateStatus."""
 
         def reached() -> dict[str, Any] | None:
             status: dict[str, Any] = self.inspect(name).get("UpdateStatus") or {}
@@ -125,12 +125,12 @@ class Services:
         return env
 
     def exec(self, task: Task, *command: str) -> str:
-        """Run a command in the task's container; its output."""
+        """Run a command in the task's container and return its output."""
         return self.daemon.docker("exec", task["Status"]["ContainerStatus"]["ContainerID"], *command)
 
     @contextmanager
     def client(self, *arguments: str) -> Iterator[Callable[[], str]]:
-        """The docker command line as long as the block lasts; call what it yields for all output so far."""
+        """Run the Docker CLI for the duration of the block. Yield a function that returns its output so far."""
         with tempfile.NamedTemporaryFile("w+") as output:
             process = subprocess.Popen(["docker", "-H", self.daemon.url, *arguments], stdout=output)
             try:
@@ -140,13 +140,13 @@ class Services:
                 process.wait()
 
     def resolve(self, task: Task, name: str) -> set[str]:
-        """IPv4 addresses by the task's own DNS. (Only nslookup can: a static busybox's other applets cannot resolve.)"""
+        """Resolve a name to IPv4 addresses inside the task. This uses nslookup, the only static busybox applet that can resolve names."""
         container = task["Status"]["ContainerStatus"]["ContainerID"]
         answer = self.daemon.docker("exec", container, "nslookup", "-type=a", name, check=False).partition("Name:")[2]
         return set(re.findall(r"Address[^:]*: *(\d+\.\d+\.\d+\.\d+)", answer))
 
     def fetch(self, port: int, host: str = "127.0.0.1") -> str:
-        """GET / from the daemon's own namespace; "" where nothing answers."""
+        """GET / from the daemon's namespace. Return "" if the request fails."""
         return run_in_netns(Path("/run/netns", self.daemon.netns), lambda: fetch_index_page(host, port))
 
 

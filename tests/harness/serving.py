@@ -1,4 +1,4 @@
-"""Applications and other work that go on for the length of a block."""
+"""Runs web applications and background tasks for the duration of a block."""
 
 import asyncio
 import ssl
@@ -14,7 +14,10 @@ from aiohttp import web
 async def serving(
     app: web.Application, at: Path | int = 0, tls: ssl.SSLContext | None = None, *, cancel: bool = False
 ) -> AsyncIterator[str]:
-    """On a UNIX socket, or on loopback at a port (0: a free one): its host:port. `cancel` handlers whose clients go."""
+    """Serve `app` on a UNIX socket or a loopback port (0 picks a free one) and yield host:port, or "" for a socket.
+
+    With `cancel`, a handler is canceled when its client disconnects.
+    """
     runner = web.AppRunner(app, access_log=None, shutdown_timeout=0.1, handler_cancellation=cancel)
     await runner.setup()
     try:

@@ -1,5 +1,7 @@
-"""What goes over a wire: run on a host of the lab as `python -m tests.harness.sniff INTERFACE TEXT`, it counts the frames of the
-interface until its input ends, by their kind ("udp 4789", "tcp 80", "arp", …: of ports the lower one), and those that hold the text.
+"""Captures network traffic on a lab host: `python -m tests.harness.sniff INTERFACE TEXT`.
+
+Until stdin closes, it counts the interface's frames by kind ("udp 4789", "tcp 80", "arp"; the port is the lower of the two), and
+separately those that contain TEXT.
 """
 
 import json
@@ -14,13 +16,13 @@ from pathlib import Path
 
 from examples.lab.host import Host
 
-_ETH_P_ALL = 3  # ETH_P_ALL
+_ETH_P_ALL = 3
 _ROOT = Path(__file__).resolve().parents[2]
 READY = "listening"
 
 
 class FrameCounts:
-    """Filled once the watching has ended. `kinds`: frames by kind; `texts`: the kinds of those with the text."""
+    """Holds frame counts by kind once the capture ends: `kinds` for all frames, `texts` for those that contain the text."""
 
     def __init__(self) -> None:
         self.kinds: Counter[str] = Counter()
@@ -29,7 +31,7 @@ class FrameCounts:
 
 @contextmanager
 def capture_frames(host: Host, text: str, interface: str = "eth0") -> Iterator[FrameCounts]:
-    """Watch a host's interface."""
+    """Capture frames on a host's interface for the duration of the block."""
     seen = FrameCounts()
     code = f"import sys; sys.path.insert(0, {str(_ROOT)!r}); from tests.harness.sniff import main; main()"
     command = host.command(sys.executable, "-c", code, interface, text)
@@ -62,7 +64,7 @@ def main() -> None:
 
 
 def classify_frame(frame: bytes) -> str:
-    """In words."""
+    """Return a label such as "arp" or "tcp 80"."""
     protocol = int.from_bytes(frame[12:14], "big")
     if protocol == 0x0806:
         return "arp"

@@ -1,4 +1,4 @@
-"""Tasks and a host of containers that exist only in memory, for tests of the worker's session."""
+"""Provides in-memory tasks and a fake container host for tests of the worker's session."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
@@ -63,7 +63,7 @@ def observed_container(
 
 
 class FakeLog:
-    """A LogReader over a list of lines."""
+    """Implements the log reader protocol over a list of lines."""
 
     def __init__(self, lines: list[LogLine]) -> None:
         self._lines = lines
@@ -81,7 +81,7 @@ class FakeLog:
 
 
 class FakeHost:
-    """A TaskHost in memory. `broken[task id]`: the error that the next prepare or start of the task raises."""
+    """Runs tasks in memory. `broken` maps a task ID to the error that the next operation on that task raises."""
 
     def __init__(self) -> None:
         self.containers: dict[str, ObservedContainer] = {}
@@ -140,11 +140,11 @@ class FakeHost:
         return FakeLog(self.logs[container_id])
 
     def change(self, task_id: str, **fields: Any) -> None:
-        """The container changes by itself."""
+        """Simulate a container state change that the session did not initiate."""
         self._events.put_nowait((task_id, self._become(task_id, **fields)))
 
     def lose(self, task_id: str) -> None:
-        """Someone removes the container behind the session's back."""
+        """Simulate the external removal of a container."""
         del self.containers[task_id]
         self._events.put_nowait((task_id, None))
 
@@ -165,7 +165,7 @@ class FakeHost:
 
 
 class FixedMembership:
-    """A worker's place in a cluster: one manager, by its UNIX socket. It changes only when a test says so, by `become`."""
+    """Fakes cluster membership with one manager on a UNIX socket. It changes only when a test calls `become`."""
 
     def __init__(self, node_id: str, socket: Path) -> None:
         self.node_id = node_id

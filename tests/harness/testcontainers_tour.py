@@ -1,4 +1,4 @@
-"""What tests ordinarily ask of testcontainers. Run with DOCKER_HOST and the images busybox and tests.harness.reaper.NAME."""
+"""Exercises typical uses of testcontainers. Needs DOCKER_HOST, the busybox image and the image from tests/harness/reaper.py."""
 
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -40,7 +40,7 @@ def check_files_and_environment(folder: Path) -> None:
         .with_env("WHO", "me")
         .with_tmpfs_mount("/fast", "size=1m")
     )
-    box.waiting_for(LogMessageWaitStrategy("ready"))  # of one that goes on: it takes an end for a failure
+    box.waiting_for(LogMessageWaitStrategy("ready"))  # treats an exit as a failure, hence the sleep
     with box.with_copy_into_container(b"copied", "/tmp/in"):
         assert box.exec(["sh", "-c", "echo $WHO $(cat /tmp/in)"]).output == b"me copied\n"
         box.copy_from_container("/tmp/in", folder / "out")

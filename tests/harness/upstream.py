@@ -1,4 +1,4 @@
-"""An upstream for a lab's hosts: Debian's docker-registry beside them on the bridge, which tells what was fetched from it.
+"""Runs Debian's docker-registry on the lab's bridge as an upstream registry, and reports which blobs were fetched from it.
 
 with lab(managers=3, workers=2, "--insecure-registries", UPSTREAM) as made, upstream(made) as registry:
     registry.push("app:1", [layer({...})])
@@ -27,7 +27,7 @@ _FETCH = re.compile(r'"GET /v2/\S+/blobs/(sha256:[0-9a-f]{64}) HTTP/[\d.]+" 20[0
 
 
 class Upstream:
-    """A registry that runs at `address`. `account`: the name and password that it asks for; none: it is for everybody."""
+    """Runs a registry at `address`. `account` is the required user name and password, or None for anonymous access."""
 
     def __init__(self, made: Lab, folder: Path, address: str, account: tuple[str, str] | None) -> None:
         self.address = address
@@ -62,7 +62,7 @@ class Upstream:
             self._process = None
 
     def push(self, name: str, layers: Sequence[bytes]) -> None:
-        """Make an image of these tars, under `name` (repository:tag)."""
+        """Push an image made of the given layer tars as `name` (repository:tag)."""
         file = self._folder / "image.tar"
         file.write_bytes(archive(layers, [f"{self.address}/{name}"]))
         account = ["--dest-creds", ":".join(self._account)] if self._account else []
@@ -77,15 +77,15 @@ class Upstream:
         return self._lab.outside(*inspect, f"docker://{self.address}/{name}").strip()
 
     def forget(self) -> None:
-        """Count from now on."""
+        """Reset the fetch counters."""
         self._seen = len(self._lines())
 
     def fetched(self) -> Counter[str]:
-        """How often each blob was fetched, wholly or in part."""
+        """Return the number of full or partial fetches of each blob."""
         return Counter(found[1] for line in self._lines()[self._seen :] if (found := _FETCH.search(line)))
 
     def bytes(self) -> int:
-        """What all that were together."""
+        """Return the total number of blob bytes fetched."""
         return sum(int(found[2]) for line in self._lines()[self._seen :] if (found := _FETCH.search(line)))
 
     def _lines(self) -> list[str]:

@@ -1,4 +1,4 @@
-"""Users of a cluster at one node's API over TCP: a manager, its node's view of it, and the API with a certificate, in this process."""
+"""Runs a manager and a node's TLS API in this process, for tests of user authentication and roles."""
 
 import asyncio
 import ssl
@@ -35,7 +35,7 @@ from worker.membership.users import UserAuthenticator
 
 
 class UserApi:
-    """`host` is where the API listens; `authority` signs for those who are as good as root there."""
+    """Gives access to the API that listens on `host`. Client certificates signed by `authority` have root access."""
 
     def __init__(
         self, host: str, authority: CertificateAuthority, chief: Manager, client: Client, users: UserAuthenticator
@@ -47,16 +47,16 @@ class UserApi:
         self._client = client
 
     async def call(self, method: str, path: str, body: object = None) -> Any:
-        """As root, at the manager."""
+        """Send a request to the manager as root."""
         answer = await self._client.call(method, path, body)
         return msgspec.json.decode(answer) if answer else None
 
     async def token(self, name: str, role: str, *stacks: str, **wish: Any) -> str:
-        """Of a new user."""
+        """Create a user and return its token."""
         return str((await self.call("POST", PATH, {"Name": name, "Role": role, "Stacks": stacks, **wish}))["Token"])
 
     async def certified(self, name: str, role: str, *stacks: str) -> ssl.SSLContext:
-        """The client's side of TLS with the certificate of a new user."""
+        """Create a user and return a client TLS context with its certificate."""
         key, csr = requests.generate_key_and_csr()
         answer = await self.call("POST", PATH, {"Name": name, "Role": role, "Stacks": stacks, "CSR": csr})
         context = self.context()
@@ -86,7 +86,7 @@ Routes = Callable[[Client], Iterable[web.RouteDef]]
 
 @asynccontextmanager
 async def serve_user_api(folder: Path, routes: Routes, *, page: bool = False, **more: Any) -> AsyncIterator[UserApi]:
-    """`routes` are the API's, made with what asks the manager; `page`: with the dashboard's; `more`: settings."""
+    """Run the API. `routes` builds its routes from a manager client, `page` adds the dashboard, and `more` holds extra settings."""
     authority, host = CertificateAuthority(folder / "pki"), f"127.0.0.1:{free_port()}"
     certificate, key = authority.issue("server", use="server")
     settings = Settings(

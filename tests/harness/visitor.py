@@ -1,4 +1,4 @@
-"""A visitor from outside: one request after the other, each on a connection of its own, none tried again."""
+"""Runs an external HTTP client that sends sequential requests, each on a new connection and without retries."""
 
 import json
 import subprocess
@@ -24,7 +24,7 @@ print(json.dumps(answers))
 
 
 class RequestResults:
-    """`answers`, once the visit is over: how often each body came. Failures count as "failed: …"."""
+    """Counts responses by body in `answers`, which is set after the client stops. Failures are counted as "failed: …"."""
 
     answers: dict[str, int]
 
@@ -35,7 +35,7 @@ class RequestResults:
 
 @contextmanager
 def continuous_requests(daemon: Daemon, port: int) -> Iterator[RequestResults]:
-    """Fetch / from outside of the daemon's host for the length of the block."""
+    """Fetch / repeatedly from outside the daemon's host for the duration of the block."""
     url = f"http://{daemon.address}:{port}/"
     command = ["nsenter", f"--net=/run/netns/{daemon.outside}", "--", sys.executable, "-c", _CLIENT_SCRIPT, url]
     process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)

@@ -1,4 +1,4 @@
-"""Waiting for a condition with a deadline, in place of sleeping."""
+"""Waits for conditions with a deadline, so that tests need no fixed sleeps."""
 
 import asyncio
 import time
@@ -13,8 +13,11 @@ T = TypeVar("T")
 def until(
     condition: Callable[[], T], what: str | Callable[[], object], *, timeout: float = 30.0, every: float = 0.02
 ) -> T:
-    """Call `condition` until it returns something true and return that; AssertionError naming `what` after `timeout` seconds, later
-    where the machine has more work than processors. What is costly to tell is a function."""
+    """Poll `condition` until it returns a truthy value, and return that value.
+
+    Raises AssertionError mentioning `what` after `timeout` seconds, or later on an overloaded machine. Pass a function as `what`
+    if the description is expensive to compute.
+    """
     began = time.monotonic()
     while True:
         asked = time.monotonic()
@@ -27,7 +30,7 @@ def until(
 
 
 async def eventually(condition: Callable[[], bool], *, timeout: float = 30.0) -> None:
-    """The same on an event loop, for what goes on there."""
+    """Poll `condition` like `until`, without blocking the event loop."""
     began = time.monotonic()
     while not condition():
         if (passed := time.monotonic() - began) > timeout * load_factor():

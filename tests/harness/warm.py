@@ -1,11 +1,11 @@
-"""Shoal's processes with their modules loaded: loading them is most of what a node's start costs, and nearly all of a command's.
+"""Starts Shoal processes from a fork server, because imports dominate the startup time of a node or a CLI command.
 
-`Popen` is subprocess.Popen, but it starts no new interpreter for `python -m shoal daemon`, `python -m shoal -H …`, the manager and the
-children that work on files (also behind `nsenter --net=…`). Beside the caller runs its stock, a process that has loaded all modules and
-forks. What comes of that is the caller's own child, and runs the same entry point with its own arguments, environment, files, session and
-network namespace.
+`Popen` behaves like subprocess.Popen, but starts no new interpreter for `python -m shoal daemon`, `python -m shoal -H …`, the
+manager or the file helpers, even behind `nsenter --net=…`. Instead, a fork server with all modules imported forks the process.
+The result is a direct child of the caller and runs the same entry point with its own arguments, environment, file descriptors,
+session and network namespace.
 
-A daemon that was started so has a stock of its own, for its children. A stock ends with the process that it belongs to.
+A daemon started this way gets its own fork server for its children. A fork server exits with its owner.
 """
 
 import atexit
@@ -36,7 +36,7 @@ _REPO = Path(__file__).resolve().parents[2]
 _DAEMON = ["shoal", "daemon"]
 _CHILDREN = ["worker.images.child", "worker.build.files.helper", "worker.copies.child"]
 _TEST_CHILDREN = ["tests.harness.network_child", "tests.harness.runtime_child"]
-_PARENTS = (_DAEMON, ["tests.harness.image_worker"])  # they have children, and a stock for them
+_PARENTS = (_DAEMON, ["tests.harness.image_worker"])  # these get their own fork server
 _COMMAND = ["shoal", "-H"]
 _FORKABLE = (*_PARENTS, ["shoal", "manager"], _COMMAND, *([name] for name in _CHILDREN + _TEST_CHILDREN))
 _LAZY_IMPORTS = (
@@ -47,6 +47,7 @@ _LAZY_IMPORTS = (
     "manager.raft.peers",
 )
 _PRELOADED_MODULES = ("shoal.daemon", "worker.daemon", "manager.daemon", *_CHILDREN, *_LAZY_IMPORTS)
+# a fork would ignore these
 _EXEC_ONLY_OPTIONS = (
     "executable",
     "preexec_fn",
@@ -55,12 +56,12 @@ _EXEC_ONLY_OPTIONS = (
     "gid",
     "gids",
     "uid",
-)  # options that a fork would not heed
-_MAX_REQUEST_BYTES = 1 << 20  # bytes of a request
-_CMDLINE_BYTES = 1000  # bytes for the command line that others see
+)
+_MAX_REQUEST_BYTES = 1 << 20
+_CMDLINE_BYTES = 1000  # reserved for the visible command line
 
 _CLONE3, _CLONE_PARENT, _CLONE_NEWNET = 435, 0x8000, 0x40000000
-_HOST_NAMESPACES = _CLONE_NEWNET | 0x2E020000  # and its mounts, cgroups, host name, IPC and processes
+_HOST_NAMESPACES = _CLONE_NEWNET | 0x2E020000  # plus mount, cgroup, UTS, IPC and PID
 
 
 class Popen(subprocess.Popen):
@@ -82,7 +83,7 @@ class Popen(subprocess.Popen):
 
 @contextmanager
 def use_fork_server() -> Iterator[None]:
-    """This process starts its children as a daemon does, from a stock: for tests that run parts of a daemon themselves."""
+    """Route this process's subprocesses through the fork server, for tests that run daemon components in-process."""
     before, subprocess.Popen = subprocess.Popen, Popen  # type: ignore[misc]
     try:
         yield
@@ -93,8 +94,11 @@ def use_fork_server() -> Iterator[None]:
 def launch(
     words: list[str], log: int, host: int, groups: list[Path], settings: dict[str, str] | None = None, preload: str = ""
 ) -> None:
-    """Start a command line as a process of a host of the lab, by the pid of its init and the files through which one joins its cgroups.
-    Returns when it has begun; it is the init's child. `settings`: more of its environment; `preload`: a library that it has loaded."""
+    """Start a command on a lab host, as a child of the host's init, and return once it has started.
+
+    `host` is the PID of that init, and `groups` are the files through which a process joins the host's cgroups. `settings` holds
+    extra environment variables, and `preload` is a library for LD_PRELOAD.
+    """
     env = {**os.environ, "PYTHONPATH": str(_REPO), **(settings or {})}
     place = {"host": host, "groups": [str(group) for group in groups]}
     with open(os.devnull) as null:
@@ -114,7 +118,7 @@ def _process_attributes(cwd: Any, env: Any) -> dict[str, Any]:
 
 
 def _fork_request(args: Any) -> dict[str, Any] | None:
-    """What a command line asks for; None where a new interpreter has to run it."""
+    """Return the fork request for a command line, or None if it needs a new interpreter."""
     words = list(args) if isinstance(args, list | tuple) else []
     net = None
     if words[:1] == ["nsenter"] and words[1].startswith("--net=") and words[2] == "--":
@@ -134,14 +138,14 @@ def _umask() -> int:
 
 
 class _ForkServerClient:
-    """The caller's end of the line to its stock."""
+    """Holds the caller's connection to its fork server."""
 
     def __init__(self, line: socket.socket) -> None:
         self._line = line
         self._turn = threading.Lock()
 
     def start(self, wish: dict[str, Any], files: list[int]) -> int:
-        """The pid of the new child."""
+        """Fork a child and return its PID."""
         with self._turn:
             socket.send_fds(self._line, [json.dumps(wish).encode()], files)
             answer = self._line.recv(64)
@@ -149,11 +153,11 @@ class _ForkServerClient:
         return int(answer)
 
 
-_fork_servers: dict[str, _ForkServerClient] = {}  # by the library that they preload, mostly none
+_fork_servers: dict[str, _ForkServerClient] = {}  # by preloaded library, usually ""
 
 
 def _get_fork_server(preload: str = "") -> _ForkServerClient:
-    """This process's own. A daemon that came from a stock has had one from its start."""
+    """Return this process's fork server, starting it if needed. A forked daemon already has one."""
     if preload not in _fork_servers:
         _fork_servers[preload] = _start_fork_server(preload)
     return _fork_servers[preload]
@@ -186,7 +190,7 @@ def _socket_pair() -> tuple[socket.socket, socket.socket]:
     return pair
 
 
-# The stock
+# Fork server
 
 
 def main() -> NoReturn:
@@ -210,20 +214,20 @@ def main() -> NoReturn:
 
 
 def _preload_modules() -> None:
-    """As the entry points do it."""
+    """Import all modules, as the entry points do."""
     from shoal.__main__ import _optimize_imports
 
     _optimize_imports()
     for name in (*_PRELOADED_MODULES, *_command_modules(catalog.ROOT)):
         importlib.import_module(name)
-    for name in ("shoal.__main__", *_CHILDREN):  # they run anew, as __main__
+    for name in ("shoal.__main__", *_CHILDREN):  # these are run again as __main__
         del sys.modules[name]
-    platform._uname_cache = None  # hosts have names of their own
+    platform._uname_cache = None  # each host has its own hostname
     gc.freeze()
 
 
 def _command_modules(table: dict[str, catalog.CommandEntry]) -> Iterator[str]:
-    """The modules of the command line's commands."""
+    """Yield the module of every CLI command."""
     for entry in table.values():
         if isinstance(entry.target, str):
             yield entry.target.partition(":")[0]
@@ -232,7 +236,7 @@ def _command_modules(table: dict[str, catalog.CommandEntry]) -> Iterator[str]:
 
 
 def _serve_fork_requests(line: socket.socket) -> tuple[dict[str, Any], list[int]]:
-    """Answer requests. Returns in a new process only, with what it is to be; the stock itself ends with its owner."""
+    """Serve fork requests. Only a new child returns, with its request; the server exits with its owner."""
     while True:
         data, files, _, _ = socket.recv_fds(line, _MAX_REQUEST_BYTES, 3)
         if not data:
@@ -246,7 +250,7 @@ def _serve_fork_requests(line: socket.socket) -> tuple[dict[str, Any], list[int]
 
 
 def _fork_sibling() -> int:
-    """os.fork, but the new process is a child of this one's parent."""
+    """Fork like os.fork, but make the new process a child of this process's parent."""
     python, how = ctypes.pythonapi, (ctypes.c_uint64 * 8)(_CLONE_PARENT)
     python.PyOS_BeforeFork()
     pid: int = python.syscall(ctypes.c_long(_CLONE3), how, ctypes.c_size_t(ctypes.sizeof(how)))
@@ -259,7 +263,7 @@ def _fork_sibling() -> int:
 
 
 def _set_up_child(wish: dict[str, Any], files: list[int]) -> None:
-    """Have of the process what a new one would have."""
+    """Apply the requested file descriptors, namespaces, session, working directory, limits and environment."""
     for number, file in enumerate(files):
         os.dup2(file, number)
         os.close(file)
@@ -287,21 +291,21 @@ def _enter_namespaces(namespaces: int, kinds: int) -> None:
 
 
 def _continue_in_child(parent: Callable[[int], object]) -> None:
-    """Go on in a child of this process, which does `parent` with its pid, and ends."""
+    """Fork and continue in the child. The parent calls `parent` with the child's PID and exits."""
     if pid := os.fork():
         parent(pid)
         os._exit(0)
 
 
 def _wait_for_cmdline(pid: int) -> None:
-    """Until it has its own command line: by that the lab knows a host's processes."""
+    """Wait until the process has set its own command line, by which the lab identifies a host's processes."""
     name = Path("/proc/self/cmdline").read_bytes()
     while Path(f"/proc/{pid}/cmdline").read_bytes() == name:
         time.sleep(0.001)
 
 
 def _detach_stdio() -> None:
-    """Be a stock: hold none of the files of the daemon that it is for."""
+    """Redirect stdio to /dev/null, so that a fork server does not hold its daemon's files open."""
     null = os.open(os.devnull, os.O_RDWR)
     for number in range(3):
         os.dup2(null, number)
@@ -309,7 +313,7 @@ def _detach_stdio() -> None:
 
 
 def _set_cmdline(words: list[str]) -> None:
-    """Let this be the command line that others see, as far as there is room."""
+    """Overwrite the command line that /proc shows, truncated to the available space."""
     fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
     begin, end = (int(field) for field in fields[45:47])  # proc(5): arg_start and arg_end, counted from the state
     text = b"\0".join(map(os.fsencode, words))
@@ -317,7 +321,7 @@ def _set_cmdline(words: list[str]) -> None:
 
 
 def _run_module(words: list[str]) -> NoReturn:
-    """`python -m WORDS…`, to its end. What it leaves goes with the process."""
+    """Run `python -m WORDS…` and exit without interpreter teardown."""
     module, *sys.argv[1:] = words
     metrics._START_TIME = time.time()
     gc.enable()

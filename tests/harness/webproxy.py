@@ -1,4 +1,4 @@
-"""The proxy of web addresses inside the test's process and a namespace of its own, with tasks that tell what reaches them."""
+"""Runs the web proxy from the test process in its own network namespace, with backends that echo the requests they receive."""
 
 import asyncio
 import json
@@ -20,7 +20,7 @@ from worker.web.accesslog import AccessLog
 from worker.web.plan import ProxyInputs
 from worker.web.proxy import WebProxy
 
-PORT = 8000  # of tasks
+PORT = 8000  # backend port
 LOOPBACK_ADDRESS = "127.0.0.1"
 _FIELD_SEPARATOR = "\x1e"
 
@@ -32,13 +32,15 @@ class CurlResponse(NamedTuple):
 
     @property
     def seen(self) -> Any:
-        """What the task says that reached it."""
+        """Return the request as echoed by the backend."""
         return json.loads(self.body)
 
 
 class ProxyTestbed:
-    """`lead` to services, each with addresses and tasks; `get` by curl, as one of this machine or from `outside`. `folder` is empty.
-    `log`: the file where requests are noted."""
+    """Controls a proxy: `lead` configures its services, and `get` runs curl locally or from `outside`.
+
+    `folder` must be empty. `log` is the path of the access log.
+    """
 
     def __init__(self, where: Host, folder: Path, group: asyncio.TaskGroup, log: Path | None = None) -> None:
         self.where = where
@@ -54,7 +56,7 @@ class ProxyTestbed:
         self._running = [self._group.create_task(one.run()) for one in (self.proxy, requests) if one]
 
     def restart(self) -> None:
-        """As a new daemon, which was told nothing yet."""
+        """Simulate a daemon restart. The new instance has no configuration yet."""
         self._cancel()
         self.proxy.close()
         self._before.append(self.proxy)
@@ -91,13 +93,13 @@ class ProxyTestbed:
 
 
 def service(id: str, *web: WebRoute, tasks: tuple[str, ...] = ("127.0.1.1",)) -> ServiceEndpoint:
-    """Each task by its address, where one of `tasks` listens."""
+    """Return a service endpoint with a backend at each address in `tasks`."""
     backends = [Backend(task_id=task, address=task, web_port=PORT) for task in tasks]
     return ServiceEndpoint(service_id=id, service_name=id, network_id="ingress", web=[*web], backends=backends)
 
 
 def client_pinned_to(address: str) -> aiohttp.ClientSession:
-    """A client for which every name is at this address, and every certificate good."""
+    """Return a client that resolves every name to `address` and skips certificate verification."""
     return aiohttp.ClientSession(connector=aiohttp.TCPConnector(resolver=_Resolver(address), ssl=False))
 
 
@@ -126,7 +128,7 @@ async def proxy_testbed(folder: Path, *tasks: str, log: Path | None = None) -> A
 
 @asynccontextmanager
 async def echo_backends(*addresses: str) -> AsyncIterator[None]:
-    """Tasks that answer as `_told` says."""
+    """Run a backend on each address; see `_handle_request`."""
     runners = []
     for address in addresses:
         application = web.Application(client_max_size=1 << 30)
@@ -143,8 +145,11 @@ async def echo_backends(*addresses: str) -> AsyncIterator[None]:
 
 
 async def _handle_request(request: web.Request) -> web.StreamResponse:
-    """/status/N answers with that, /socket repeats, /events tells two things with a pause, /slow takes a second, /verify knows tom's
-    session; all else tells what came."""
+    """Echo the request as JSON, except on special paths.
+
+    /status/N responds with status N, /socket is a WebSocket echo, /events sends two events with a pause, /slow waits one second,
+    and /verify is a forward-auth endpoint that accepts the session "tom".
+    """
     if request.path.startswith("/status/"):
         return web.Response(status=int(request.path.rpartition("/")[2]), text="the task's own page")
     if request.path == "/socket":

@@ -1,4 +1,4 @@
-"""One daemon per test module (`shoald`), with the busybox image loaded."""
+"""Provides one daemon per test module (`shoald`), with the busybox image loaded."""
 
 import signal
 from collections.abc import Iterator
@@ -10,7 +10,7 @@ from tests.harness.images import busybox_archive
 from tests.harness.services import Services
 from tests.harness.wait import until
 
-# A shell starts its background jobs with Ctrl-C ignored, which their children inherit: here they have to hear it.
+# A shell starts background jobs with SIGINT ignored, and children inherit that. The tests' children must receive it.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
@@ -23,7 +23,7 @@ def shoald() -> Iterator[Daemon]:
 
 @pytest.fixture
 def services(shoald: Daemon) -> Iterator[Services]:
-    """The services of the module's daemon; afterwards all of them are removed, and nothing may be left of them."""
+    """Yield the daemon's services. On teardown, remove them all and check that nothing leaked."""
     made = Services(shoald)
     until(lambda: '"br-' in shoald.snapshot().nft, "the worker has its assignments, with the ingress network")
     before = shoald.snapshot()

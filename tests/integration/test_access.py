@@ -1,4 +1,4 @@
-"""Who gets through to which route of every port, with every kind of certificate and with none. Blobs' port: test_peer_port.py."""
+"""Checks which certificates can access each route of each port. The blob port is covered in tests/integration/test_peer_port.py."""
 
 import asyncio
 import re
@@ -53,7 +53,7 @@ PATH_PARAMETER = re.compile(r"\{[^}]*\}")
 
 
 async def _contexts(server: Manager) -> dict[str, ssl.SSLContext]:
-    """By what its holder is."""
+    """Return a client TLS context for each kind of caller."""
     found = {role: await server.join(role) for role in ("worker", "manager")}
     for role in ("worker", "manager"):
         found[f"removed {role}"] = await server.join(role)
@@ -133,7 +133,7 @@ async def test_worker_can_change_only_its_own_images_and_network() -> None:
                 await post(one, PUT_MANIFEST, push_request(one, content))
             with pytest.raises(Forbidden, match="app:1 was pushed on node"):
                 await post(other, PUT_MANIFEST, push_request(other, "c"))
-            await post(other, PUT_MANIFEST, push_request(other, "b"))  # which changes nothing
+            await post(other, PUT_MANIFEST, push_request(other, "b"))  # a no-op
             await post(chief, PUT_MANIFEST, push_request(chief, "c"))
             with pytest.raises(Forbidden, match="can repair its own network only"):
                 await post(one, CLUSTER_DOCTOR_PATH, DiagnosisRequest(repair=True))

@@ -1,4 +1,4 @@
-"""The alert rules in Prometheus' own hands: each alert fires where it should, and only there."""
+"""Checks with promtool that each alert rule fires when it should, and only then."""
 
 import subprocess
 from pathlib import Path
@@ -15,7 +15,10 @@ Series = dict[str, str]
 
 
 class Case(NamedTuple):
-    """One value a minute: "1+0x60" is 1 for an hour, "0+2x60" grows by 2 each minute. Asked at the end of the hour."""
+    """Holds the input series for one alert, which is evaluated after one hour.
+
+    Series have one sample per minute: "1+0x60" stays at 1, and "0+2x60" grows by 2 each minute.
+    """
 
     summary: str
     labels: dict[str, str]
@@ -33,7 +36,7 @@ def constant(value: float) -> str:
 
 
 def just_changed(before: float, now: float) -> str:
-    """Changed a minute ago."""
+    """Return a series that changed one minute ago."""
     return f"{before:g}+0x58 {now:g} {now:g}"
 
 
@@ -45,7 +48,7 @@ def tasks(wanted: str, running: str, instance: str = "m1") -> Series:
 
 
 def commits(*, quick: int, slow: int) -> Series:
-    """How many there are in a minute."""
+    """Return histogram series with the given numbers of commits per minute."""
     name = "shoal_commit_seconds_bucket"
     return {
         metric(name, le="0.5"): f"0+{quick}x60",
@@ -55,7 +58,7 @@ def commits(*, quick: int, slow: int) -> Series:
 
 
 def certificate(since: float, left: float) -> Series:
-    """In days. Prometheus' hour begins at Unix time 0."""
+    """Return series for a certificate, with its age and remaining validity in days. promtool's clock starts at Unix time 0."""
     return {
         metric("shoal_worker_certificate_not_before_seconds", certificate="node"): constant(3600 - since * DAY),
         metric("shoal_worker_certificate_not_after_seconds", certificate="node"): constant(3600 + left * DAY),
@@ -63,7 +66,7 @@ def certificate(since: float, left: float) -> Series:
 
 
 def backup(hours: int) -> Series:
-    """The last good one is so old; one is due every 6 hours."""
+    """Return series for a backup that last succeeded `hours` ago and is due every 6 hours."""
     return {
         metric("shoal_backup_last_seconds", volume="data"): constant(3600 - hours * 3600),
         metric("shoal_backup_every_seconds", volume="data"): constant(6 * 3600),
@@ -89,7 +92,7 @@ CASES = {
         "Managers of the cluster shoal that cannot be reached: 1",
         CLUSTER,
         {M1_IS_LEADER: constant(1), metric(UNREACHABLE, reachability="unreachable"): constant(1)},
-        # A follower that is cut off sees nobody; the leader does.
+        # A partitioned follower sees its peers as unreachable; only the leader's view counts.
         {
             M1_IS_LEADER: constant(1),
             M2_IS_LEADER: constant(0),
@@ -125,7 +128,7 @@ CASES = {
         "The service web lacks tasks: 2",
         SERVICE,
         {M1_IS_LEADER: constant(1), **tasks(constant(3), constant(1))},
-        # What a manager that was cut off believes does not count.
+        # The view of a partitioned manager is ignored.
         {
             M1_IS_LEADER: constant(1),
             M2_IS_LEADER: constant(0),
@@ -167,7 +170,7 @@ CASES = {
         'The certificate "node" at m1 ends in 20d 0h 0m 0s',
         NODE | {"certificate": "node"},
         certificate(since=70, left=20),
-        certificate(since=1, left=1),  # short-lived, and renewed in time
+        certificate(since=1, left=1),  # short-lived, not yet due for renewal
     ),
     "ShoalBackupLate": Case(
         "The last good backup of volume data is 13h 0m 0s old",
@@ -211,7 +214,7 @@ def test_every_alert_has_a_case() -> None:
 @pytest.mark.parametrize("alert", CASES)
 def test_alert_fires_only_under_its_condition(alert: str, tmp_path: Path) -> None:
     rule = next(rule for group in rule_groups() for rule in group["rules"] if rule["alert"] == alert)
-    del rule["annotations"]["description"]  # prose
+    del rule["annotations"]["description"]  # not checked
     (tmp_path / "rules.yaml").write_text(yaml.safe_dump({"groups": [{"name": "shoal", "rules": [rule]}]}))
     case = CASES[alert]
     told = {"exp_labels": case.labels | rule["labels"], "exp_annotations": {"summary": case.summary}}

@@ -1,4 +1,4 @@
-"""Every documented path of the Engine API: it works, or refuses with a sentence and a status that fits."""
+"""Checks that every documented Engine API path succeeds, or fails with a suitable status and message."""
 
 import http.client
 import json
@@ -9,7 +9,7 @@ import pytest
 
 from tests.harness.daemon import Daemon, daemon
 
-# Asked with ids and names that do not exist, and {} as the body. (POST /swarm/init has its own test below.)
+# Requests use nonexistent IDs and names, and {} as the body. POST /swarm/init has its own test below.
 PATHS = """
 GET    /containers/json                  200
 POST   /containers/create                400
@@ -123,7 +123,7 @@ ROWS = [tuple(line.split()) for line in PATHS.strip().splitlines()]
 
 
 class Connection(http.client.HTTPConnection):
-    """HTTP over the daemon's UNIX socket."""
+    """Speaks HTTP over the daemon's UNIX socket."""
 
     def __init__(self, shoald: Daemon) -> None:
         super().__init__("d", timeout=20)

@@ -1,4 +1,4 @@
-"""`docker cp`, diff, export and commit on real containers."""
+"""Tests `docker cp`, diff, export and commit on real containers."""
 
 import io
 import json
@@ -274,7 +274,7 @@ def _volumes(shoald: Daemon) -> set[str]:
 
 
 def test_shoal_cp_preserves_sparse_files(shoald: Daemon, either: str, tmp_path: Path) -> None:
-    """So large that nobody could wait for its zeroes."""
+    """The file is so large that copying its zeros would time out."""
     file = holes.make_sparse_file(tmp_path / "disk", 200 << 30, {0: b"first", 77 << 30: os.urandom(100_000)})
     for words in ((str(file), f"{either}:/vol/"), (f"{either}:/vol/disk", str(tmp_path / "back"))):
         done = shoald.shoal("cp", *words)

@@ -1,4 +1,4 @@
-"""Who did what, as a node's audit log and the cluster's audit tell it to people."""
+"""Tests the node's audit log and the cluster's audit events."""
 
 import json
 import os

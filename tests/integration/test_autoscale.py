@@ -1,4 +1,4 @@
-"""The number of a service's tasks follows what they use."""
+"""Tests autoscaling of services on CPU usage and custom metrics."""
 
 from pathlib import Path
 from typing import Any

@@ -1,4 +1,4 @@
-"""Backups, a new life from one, and going on without a quorum: what was there must be there, and tasks run on untouched."""
+"""Tests cluster backup, restore and recovery from quorum loss. State must be preserved and tasks must keep running."""
 
 import json
 import stat
@@ -79,7 +79,7 @@ def test_cluster_is_restored_from_backup_without_restarting_tasks(tmp_path: Path
         refused = first.shoal("cluster", "restore", "--passphrase-file", key, str(file))
         assert "already part of a swarm" in refused.stderr
 
-        first.kill()  # the other manager has no quorum any more
+        first.kill()  # the other manager loses quorum
         place = ("--listen-addr", f"0.0.0.0:{PORT}", "--advertise-addr", made.address(first))
         told = fresh.shoal("cluster", "restore", "--passphrase-file", key, *place, str(file))
         assert told.returncode == 0, told.stderr

@@ -1,4 +1,4 @@
-"""Bad days of a host: a full disk, a flood of log lines, a fork bomb, too much memory, two hundred starts at once."""
+"""Tests a host under stress: a full disk, a log flood, a fork bomb, OOM kills and 200 containers."""
 
 import json
 import os
@@ -68,7 +68,7 @@ def test_a_fork_bomb_stops_at_its_pids_limit(shoald: Daemon) -> None:
 
 
 def _size(path: Path) -> int:
-    """0 for a file that is rotated away at this moment."""
+    """Return the file's size, or 0 if it was just rotated away."""
     try:
         return path.stat().st_size if path.is_file() else 0
     except FileNotFoundError:
@@ -88,7 +88,7 @@ def test_log_rotation_bounds_a_log_flood(shoald: Daemon) -> None:
 
     until(lambda: size() > 1 << 20, "the first file is full")
     last = shoald.docker("logs", "--tail", "3", "flood").splitlines()
-    assert last[:2] == ["0123456789" * 4] * 2  # the third may still be on its way
+    assert last[:2] == ["0123456789" * 4] * 2  # the third line may be incomplete
     shoald.docker("kill", "flood")
     assert size() < 6 << 20
     assert shoald.curl("/_ping") == "OK"
@@ -114,7 +114,7 @@ def test_200_containers_get_unique_addresses_and_leak_nothing(shoald: Daemon) ->
 
 @pytest.fixture
 def small(tmp_path: Path) -> Iterator[Daemon]:
-    """A daemon whose root folder is an ext4 of 48 MB."""
+    """Yield a daemon whose root directory is a 48 MB ext4 file system."""
     with daemon(start=False) as made:
         image = made.folder / "disk.img"
         with open(image, "wb") as file:
@@ -156,7 +156,7 @@ def test_daemon_survives_a_full_disk(small: Daemon) -> None:
 
 
 def test_state_changes_on_full_disk_are_recovered_after_crash(small: Daemon) -> None:
-    """Neither the end of one container nor the start of another could be saved."""
+    """Neither the exit of one container nor the start of the other could be persisted."""
     small.docker("run", "-d", "--name", "ends", "busybox", "sleep", "1000")
     small.docker("create", "--name", "begins", "busybox", "sleep", "1000")
     filler = small.root / "filler"

@@ -1,4 +1,4 @@
-"""Bad days at the API's door: garbage, wrong types, hostile names. Always a 4xx with a sentence."""
+"""Checks that garbage, wrong types and malicious names get a 4xx response with a readable message."""
 
 import json
 import socket
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.usefixtures("no_leftovers")
 def send_request(
     shoald: Daemon, method: str, path: str, body: bytes | None = None, kind: str = "application/json"
 ) -> tuple[int, Any]:
-    """(status, decoded answer) of one request."""
+    """Send a request and return the status and decoded body."""
     options = ["-X", method, "-w", "\n%{http_code}", "-H", f"Content-Type: {kind}"]
     if body is not None:
         options += ["--data-binary", "@-"]
@@ -134,7 +134,7 @@ def test_unknown_fields_are_ignored_with_a_warning(shoald: Daemon) -> None:
     status, answer = send_request(
         shoald, "POST", f"/containers/{made['Id']}/exec", b'{"Cmd": ["true"], "hijack": true}'
     )
-    assert status == 409, answer  # it does not run
+    assert status == 409, answer  # the container is not running
     assert send_request(shoald, "DELETE", f"/containers/{made['Id']}")[0] == 204
     [line] = [line for line in shoald.tail(1000).splitlines() if "VolumesFrom" in line]
     assert "HostConfig.Memori" in line

@@ -1,6 +1,6 @@
-"""The same file by `docker compose up` and by `shoal up`: programs see the same, and the same comes of them.
+"""Checks that `docker compose up` and `shoal up` give containers the same environment and the same outcomes.
 
-What differs all the same stands in DIFFERENT, with the sentence of the manual that says so.
+KNOWN_DIFFERENCES lists the exceptions, each with the sentence in the manual that documents it.
 """
 
 import re
@@ -30,6 +30,7 @@ FILES = {
     ".env": "VARIABLE=value\n",
 }
 PORTS = (8080, 8081, 8082, 8083, 8084, 8085, 8090, 8091)
+# per service
 EXPECTED_STARTS = {
     **dict.fromkeys(("db", "migrate", "web", "after", "fails", "no", "disabled", "killed"), 1),
     **dict.fromkeys(("never-healthy", "always-starting", "sick-later"), 1),
@@ -38,7 +39,7 @@ EXPECTED_STARTS = {
     "thrice": 3,
     "gets-up": 3,
     "until-well": 2,
-}  # of each program
+}
 ROOT_OWNED_NOTE = "they are read-only files of root with mode 444"
 KNOWN_DIFFERENCES = {
     r"files [-+]path: /(file|run/secrets/(file|named)) regular file": ROOT_OWNED_NOTE,
@@ -67,7 +68,7 @@ def daemons(shoald: Daemon, tmp_path_factory: pytest.TempPathFactory) -> Iterato
 
 @pytest.fixture
 def both(request: pytest.FixtureRequest, daemons: tuple[Daemon, Daemon], tmp_path: Path) -> Iterator[ComposeComparison]:
-    """With the file of the test's parameter."""
+    """Yield both deployments, using the compose file named by the test's parameter."""
     made = ComposeComparison(*daemons, tmp_path, {**FILES, "compose.yaml": (DATA / request.param).read_text()})
     yield made
     if made.shoal.shoald.ask("/services"):
@@ -76,7 +77,7 @@ def both(request: pytest.FixtureRequest, daemons: tuple[Daemon, Daemon], tmp_pat
 
 
 def collect_output(side: ProjectRunner) -> dict[str, Counter[str]]:
-    """What each program has told by now, and what its container is known by, line by line."""
+    """Return each service's log lines so far, plus lines that describe its container's configuration."""
     return {
         name: Counter([*side.shoald.docker("logs", found[-1]["Id"]).splitlines(), *_describe_config(found[-1])])
         for name, found in side.containers().items()
@@ -117,12 +118,12 @@ def test_containers_see_the_same_environment(both: ComposeComparison) -> None:
 
 
 def _is_finished(containers: list[dict[str, Any]]) -> bool:
-    """A neighbour runs on for others to see."""
+    """Return whether the service has exited, or only sleeps so that others can reach it."""
     return containers[-1]["State"]["Status"] == "exited" or containers[-1]["Config"]["Entrypoint"][0] == "sleep"
 
 
 def collect_outcomes(side: ProjectRunner) -> dict[str, object]:
-    """How often each program was started, in which order at first those that wait for one another, and what became of it."""
+    """Return the start counts, the initial start order of dependent services, and each service's state."""
     told = side.folder / "said" / "starts"
     starts = told.read_text().split() if told.exists() else []
     states = {}

@@ -1,4 +1,4 @@
-"""Dockerfiles built by the classic endpoint: every instruction, and what the image and its files look like afterwards."""
+"""Builds every Dockerfile instruction through the classic endpoint, and checks the resulting image and files."""
 
 import asyncio
 import base64
@@ -84,7 +84,7 @@ CMD hello
 
 
 def test_dockerfile_edge_cases_match_buildkit(builds: BuildClient) -> None:
-    """A mount without a target, ARG after ENV, a base's ARG, a user that nobody knows yet, a path where the base has none."""
+    """Covers a mount without a target, ARG after ENV, an inherited ARG, an unknown USER, and the default PATH on scratch."""
     built = builds.build(
         """FROM scratch AS made
 COPY --from=busybox / /
@@ -293,7 +293,7 @@ def test_add_rejects_archive_that_escapes_its_destination(builds: BuildClient) -
 
 @pytest.fixture
 def site(shoald: Daemon, tmp_path: Path) -> Iterator[str]:
-    """An address outside of the daemon's host, with a file on it."""
+    """Yield the URL of a web server outside the daemon's host that serves one file."""
     (tmp_path / "file.txt").write_text("fetched")
     command = ["nsenter", f"--net=/run/netns/{shoald.outside}", "--", "busybox", "httpd", "-f", "-h", str(tmp_path)]
     process = subprocess.Popen([*command, "-p", f"{shoald.outside_address}:8080"])
@@ -378,7 +378,7 @@ COPY --from=busybox --chown=1:1 /etc/passwd /etc/
 
 
 def test_failure_in_unused_stage_does_not_fail_build(builds: BuildClient, shoald: Daemon) -> None:
-    """Docker's older builder builds them; its clients know no other one. What fails there harms nobody."""
+    """Docker's classic builder runs unused stages, and its clients expect that. A failure in one must not fail the build."""
     text = "FROM busybox AS never\nCOPY missing /\nFROM busybox\nENV A=1\n"
     done = shoald.shoal("build", "-q", "-", stdin=text)
     assert done.returncode == 0, done.stderr
@@ -438,7 +438,7 @@ def test_source_date_epoch_sets_image_timestamps(builds: BuildClient) -> None:
 
 
 def _build_with_trace(shoald: Daemon, query: str, *options: str) -> tuple[str, list[StatusResponse]]:
-    """The image's id and what BuildKit's messages told, of POST /build?version=2."""
+    """POST /build?version=2 and return the image ID and the BuildKit status messages."""
     answer = [json.loads(row) for row in shoald.curl(f"/build?version=2&{query}", "-X", "POST", *options).splitlines()]
     assert answer[-1]["id"] == "moby.image.id", answer
     traces = [base64.b64decode(one["aux"]) for one in answer if one["id"] == "moby.buildkit.trace"]
@@ -456,7 +456,6 @@ def test_version_2_build_streams_buildkit_status(shoald: Daemon, tmp_path: Path)
 
 
 async def test_buildkit_session_supplies_files_and_secrets(shoald: Daemon) -> None:
-    """The client gives its files, and a secret, when it is asked."""
     tree = {
         "Dockerfile": b"FROM busybox\nCOPY f /\nRUN --mount=type=secret,id=s cat /run/secrets/s > /seen\n",
         "f": b"F",
@@ -481,11 +480,11 @@ async def test_buildkit_session_supplies_files_and_secrets(shoald: Daemon) -> No
 
 
 async def test_buildkit_client_with_http2_prior_knowledge(shoald: Daemon) -> None:
-    """Its session is inside of the one connection that it has."""
+    """The session is tunneled through the client's only connection."""
     reader, writer = await asyncio.open_unix_connection(shoald.socket)
     link = Http2Connection(_Socket(reader, writer))
     serving = asyncio.create_task(link.run())
-    await asyncio.sleep(0)  # its greeting comes first
+    await asyncio.sleep(0)  # let the HTTP/2 preface go out first
     found = await GrpcClient(link).call("/moby.buildkit.v1.Control/ListWorkers", Empty(), ListWorkersResponse)
     assert [worker.platforms[0].os for worker in found.record] == ["linux"]
     tree = {"Dockerfile": b"FROM busybox\nCOPY f /\n", "f": b"x" * 3_000_000}
@@ -502,7 +501,7 @@ async def test_buildkit_client_with_http2_prior_knowledge(shoald: Daemon) -> Non
 
 
 def test_build_with_separately_uploaded_context_can_be_canceled(shoald: Daemon, tmp_path: Path) -> None:
-    """As Docker's client does it where it has no buildx: the context comes by another request, and Ctrl-C by a third."""
+    """Without buildx, the Docker CLI uploads the context in a second request and cancels the build in a third."""
     (tmp_path / "c.tar").write_bytes(layer({"Dockerfile": b"FROM busybox\nRUN sleep 3333\n"}))
     body = ("-X", "POST", "-H", "Content-Type: application/x-tar", "--data-binary", f"@{tmp_path}/c.tar")
     with ThreadPoolExecutor() as pool:
@@ -532,7 +531,6 @@ def test_long_arguments(builds: BuildClient) -> None:
 
 
 def test_cross_build_records_target_platform(builds: BuildClient) -> None:
-    """What is made on this machine for another one says so."""
     text = (
         "FROM --platform=$BUILDPLATFORM busybox AS build\nARG TARGETARCH\nRUN echo $TARGETARCH > /a\n"
         "FROM scratch\nCOPY --from=build /a /a\n"
@@ -551,7 +549,7 @@ def test_failing_run_reports_exit_code(builds: BuildClient) -> None:
 
 
 def test_intermediate_containers_honor_rm_and_forcerm(builds: BuildClient) -> None:
-    """As the classic builder leaves them: a failed one unless it is forced away, the others by --rm=false."""
+    """As in the classic builder, a failed container stays unless --force-rm is set, and the others stay with --rm=false."""
     dockerfile = """FROM busybox
 ARG WHO=me
 VOLUME /data

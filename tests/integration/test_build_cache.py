@@ -1,4 +1,4 @@
-"""The build cache: what hits and what misses, over restarts and kills, from images, pruned; and stages side by side."""
+"""Tests the build cache (hits, misses, persistence, import from images, pruning) and concurrent builds."""
 
 import io
 import json
@@ -52,7 +52,7 @@ def test_cache_key_depends_only_on_relevant_inputs(
 
 
 def test_cache_key_ignores_order_of_labels_and_hosts(builds: BuildClient) -> None:
-    """Go's clients send them in another one each time."""
+    """Go clients send them in random order."""
     text = "FROM busybox\nRUN cat /etc/hosts > /hosts\n"
     pairs = {"one": "198.51.100.1", "two": "198.51.100.2", "three": "198.51.100.3"}
     turned = dict(reversed(pairs.items()))
@@ -122,7 +122,8 @@ def test_cache_from_an_image(builds: BuildClient, shoald: Daemon) -> None:
     shoald.docker("load", "-i", str(archive))
     again = builds.build(text, {"f": b"1"}, cache_from=["cached:1", "nowhere.invalid/none:1"])
     assert again.cached == 4
-    assert builds.build(text, {"f": b"1"}, cache_from=["nowhere.invalid/none:1"]).cached == 0  # this cache only
+    # only the named source is used
+    assert builds.build(text, {"f": b"1"}, cache_from=["nowhere.invalid/none:1"]).cached == 0
     assert builds.run(again, "cat /from-date") == before
     assert builds.build(text, {"f": b"2"}, cache_from=["cached:1"]).cached == 1  # ENV
 
@@ -159,7 +160,7 @@ def test_cached_layers_survive_their_image(builds: BuildClient, shoald: Daemon) 
 
 
 def test_independent_stages_run_concurrently(builds: BuildClient) -> None:
-    """Each waits for the other's sign, through a cache mount."""
+    """Each stage waits for the other's marker file in a cache mount."""
     wait = "for i in $(seq 900); do [ -e /c/{other} ] && exit 0; sleep 0.1; done; exit 1"
     run = "RUN --mount=type=cache,id=side,target=/c touch /c/{me} && touch /{me} && " + wait
     text = "\n".join([
@@ -188,7 +189,7 @@ def test_step_shared_by_concurrent_builds_runs_once(builds: BuildClient) -> None
 
 
 def test_targets_of_one_dockerfile_build_concurrently(builds: BuildClient) -> None:
-    """As compose and bake build them: one is finished, which moves its layers, while another one stands on them."""
+    """As with compose and bake, one target finishes and moves its layers while another still builds on them."""
     text = "FROM busybox AS a\nARG n\nRUN mkdir /o && touch /o/$n\nFROM busybox AS b\nCOPY --from=a /o /o\nRUN ls /o\n"
     with ThreadPoolExecutor(3) as pool:
         for n in range(12):

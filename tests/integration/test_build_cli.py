@@ -1,4 +1,4 @@
-"""`shoal build` against one daemon: contexts, the cache, secrets, limits, exit codes, what is seen on a terminal."""
+"""Tests `shoal build` against one daemon: contexts, cache, secrets, limits, exit codes and terminal output."""
 
 import base64
 import json
@@ -78,7 +78,7 @@ def test_named_build_contexts(shoald: Daemon, tmp_path: Path) -> None:
 
 
 def test_ssh_key_is_forwarded_through_a_temporary_agent(shoald: Daemon, tmp_path: Path) -> None:
-    """What commands write to the socket comes to an agent of this machine that has the key; twice, for each needs a connection."""
+    """The socket must reach a local agent that holds the key. Connect twice, since each client needs its own connection."""
     run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(tmp_path / "key"))
     public = base64.b64decode((tmp_path / "key.pub").read_text().split()[1])
     context = _write_files(
@@ -180,7 +180,7 @@ def test_terminal_shows_live_progress(shoald: Daemon, tmp_path: Path) -> None:
         while data := os.read(ours, 65536):
             shown += data
     except OSError:
-        pass  # the terminal's other side was closed
+        pass  # the child closed the pty
     os.close(ours)
     assert client.wait(30) == 0
     text = shown.decode()

@@ -1,4 +1,4 @@
-"""Folders that a daemon keeps from build to build, with `shoal build` and with buildx: a build never sees an earlier state."""
+"""Checks that build contexts cached by the daemon never serve stale files, with `shoal build` and with buildx."""
 
 import os
 import subprocess
@@ -23,7 +23,7 @@ _LIST_FILES_SCRIPT = "cd /c; for f in $(find d -type f -o -type l | sort); do ec
 
 @pytest.fixture
 def context(tmp_path: Path) -> Path:
-    """Too many files for an archive."""
+    """Return a context with enough files to be sent incrementally instead of as an archive."""
     top = tmp_path / f"context-{os.urandom(4).hex()}"
     for folder in ("d", "many"):
         (top / folder).mkdir(parents=True)
@@ -48,7 +48,7 @@ def build(request: pytest.FixtureRequest, shoald: Daemon, context: Path, tmp_pat
 
 
 def _write(path: Path, text: str) -> None:
-    """All have one time."""
+    """Write a file with a fixed mode and mtime."""
     path.write_text(text)
     path.chmod(0o644)
     os.utime(path, ns=(1_700_000_000_500_000_000,) * 2)
@@ -159,7 +159,7 @@ def test_cached_context_recovers_from_crash_during_transfer(context: Path) -> No
 
 @requires_plugin("buildx")
 def test_buildx_sends_only_files_that_the_dockerfile_reads(shoald: Daemon, context: Path, tmp_path: Path) -> None:
-    """And the rest for a link, and for the triggers of a base image."""
+    """The rest of the context is sent only for symlinks and a base image's ONBUILD triggers."""
     buildx = DockerCli(shoald, tmp_path)
 
     def built(dockerfile: str, *flags: str) -> str:
@@ -182,7 +182,7 @@ def test_buildx_sends_only_files_that_the_dockerfile_reads(shoald: Daemon, conte
 
 @pytest.mark.parametrize("size", [10, 2 << 20], ids=["small", "large"])
 def test_repeated_context_archive_builds_correctly(shoald: Daemon, size: int) -> None:
-    """Its files are there for two stages that are not in the cache, and one that differs in its last file is another."""
+    """A repeated archive still supplies files to two uncached stages, and a change in its last file is detected."""
     dockerfile = "FROM busybox AS one\nCOPY z /one\nFROM busybox\nCOPY z /two\nCOPY --from=one /one /\n"
     with closing(BuildClient(shoald)) as builds:
         files = {"padding": bytes(size), "z": b"1"}

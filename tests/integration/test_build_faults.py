@@ -1,4 +1,4 @@
-"""Builds under a daemon that is killed at any point, and on a full disk: nothing is left, nothing is wrong."""
+"""Checks that builds leak and corrupt nothing when the daemon is killed or the disk is full."""
 
 import hashlib
 import os
@@ -35,7 +35,7 @@ def builds(shoald: Daemon) -> Iterator[BuildClient]:
 
 
 def _corrupt_blobs(root: Path) -> list[str]:
-    """Blobs that are not what their names say."""
+    """Return the blobs whose content does not match their digest."""
     blobs = (root / "images" / "blobs" / "sha256").iterdir()
     return [blob.name for blob in blobs if hashlib.sha256(blob.read_bytes()).hexdigest() != blob.name]
 
@@ -60,7 +60,7 @@ def test_daemon_crash_during_build_leaks_and_corrupts_nothing(builds: BuildClien
         client = subprocess.Popen(
             [*command, f"http://d/build?{query}"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
         )
-        time.sleep(chance.uniform(0.02, 0.8))  # the moment of the kill
+        time.sleep(chance.uniform(0.02, 0.8))  # crash at a random point
         shoald.kill()
         client.wait(30)
         shoald.start()

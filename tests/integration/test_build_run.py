@@ -1,4 +1,4 @@
-"""RUN of a build: mounts, secrets, networks, limits, and what is left when it is given up."""
+"""Tests the RUN instruction: mounts, secrets, networks, limits, and cleanup after an interrupted build."""
 
 import base64
 import json
@@ -127,12 +127,12 @@ def test_run_honors_memory_and_shm_limits(builds: BuildClient) -> None:
 
 
 def _leftovers(shoald: Daemon) -> list[Path]:
-    """Of a build's own; the rest is compared by snapshots."""
+    """Return the builder's leftover directories. Host snapshots cover everything else."""
     return [*(shoald.root / "build" / "work").iterdir(), *(shoald.state / "runtime").glob("build-*")]
 
 
 def _leaked_resources(before: Snapshot, after: Snapshot) -> list[str]:
-    """What a build may leave on a machine whose daemon is another process than before."""
+    """Return changed mounts, links and cgroups. Other differences are expected after a daemon restart."""
     return [line for line in before.differences(after) if line.startswith(("mounts:", "links:", "cgroups:"))]
 
 

@@ -1,4 +1,4 @@
-"""`docker build` with the real buildx plugin against one daemon."""
+"""Tests `docker build` with the real buildx plugin against one daemon."""
 
 import json
 import os
@@ -23,7 +23,7 @@ pytestmark = requires_plugin("buildx")
 
 class Buildx(DockerCli):
     def build(self, *arguments: str, stdin: bytes | None = None) -> str:
-        """What was told."""
+        """Run a build that must succeed and return its progress output."""
         done = self.run("build", "--progress=plain", *arguments, stdin=stdin)
         assert done.returncode == 0, done.stderr
         return done.stderr
@@ -50,7 +50,7 @@ def _write_files(folder: Path, **files: str) -> Path:
 
 
 def test_multi_stage_build_with_common_options(buildx: Buildx, context: Path, tmp_path: Path) -> None:
-    """Stages, files, ignored ones, arguments, labels, a secret, further contexts, an id to keep."""
+    """Covers stages, .dockerignore, build args, labels, a secret, named contexts and --iidfile."""
     _write_files(
         context,
         Dockerfile="""
@@ -106,7 +106,7 @@ def test_rebuild_is_cached_unless_no_cache_filter_is_set(buildx: Buildx, context
 
 
 def test_rebuild_picks_up_context_changes(buildx: Buildx, context: Path) -> None:
-    """The next build begins with the files that this one got."""
+    """The second build starts from the files cached by the first."""
     _write_files(context, Dockerfile="FROM busybox\nCOPY . /c\n", a="1", b="1", gone="1")
     buildx.build("-t", "changing", str(context))
     (context / "gone").unlink()
@@ -125,7 +125,7 @@ def test_failing_run_shows_its_dockerfile_line(buildx: Buildx, context: Path) ->
 
 
 def test_symlinked_dockerfile_resolves_only_within_the_context(buildx: Buildx, context: Path) -> None:
-    """Within what the client sends; never to a file of the node."""
+    """The link may point into the context, but never to a file on the node."""
     _write_files(context, Real="FROM busybox\nRUN echo linked\n")
     (context / "Dockerfile").symlink_to("Real")
     assert "linked\n" in buildx.build("--no-cache", str(context))
@@ -196,7 +196,7 @@ def _is_listening(shoald: Daemon, port: int) -> bool:
 
 
 def test_ssh_agent_is_forwarded(buildx: Buildx, context: Path, tmp_path: Path) -> None:
-    """What a command writes to the socket comes to the agent that buildx makes of a key."""
+    """The mounted socket must reach the agent that buildx creates for the key."""
     key = Ed25519PrivateKey.generate()
     (tmp_path / "key").write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()))
     _write_files(context, Dockerfile='FROM busybox\nRUN --mount=type=ssh test -S "$SSH_AUTH_SOCK" && sleep 4444\n')
@@ -206,7 +206,7 @@ def test_ssh_agent_is_forwarded(buildx: Buildx, context: Path, tmp_path: Path) -
     with socket.socket(socket.AF_UNIX) as agent:
         agent.connect(str(socket_path))
         agent.sendall(b"\0\0\0\1\x0b")  # SSH_AGENTC_REQUEST_IDENTITIES
-        with agent.makefile("rb") as answer:  # its length comes first, and sometimes alone
+        with agent.makefile("rb") as answer:  # the length prefix may arrive on its own
             assert key.public_key().public_bytes_raw() in answer.read(int.from_bytes(answer.read(4)))
     client.send_signal(signal.SIGINT)
     client.wait(20)
@@ -284,7 +284,6 @@ def test_concurrent_builds(buildx: Buildx, tmp_path: Path) -> None:
 
 
 def test_daemon_shutdown_during_build_is_clean(context: Path, tmp_path: Path) -> None:
-    """Nothing of the build is left, and the log has no word of trouble."""
     _write_files(context, Dockerfile="FROM busybox\nRUN sleep 5555\n")
     with daemon() as made:
         made.docker("load", "-i", str(busybox_archive()))

@@ -1,4 +1,4 @@
-"""A node, daemon and manager, on a clock in one event loop that something else keeps busy: all of its loops go on, and none for nothing."""
+"""Runs a daemon and its manager in one event loop, in virtual time with random stalls. No loop may exit or spin."""
 
 import asyncio
 import os
@@ -20,14 +20,15 @@ from tests.harness.serving import background_tasks
 from worker.membership.membership import Membership
 
 MINUTES = 10
+# per clock read; seconds
 STALL_PROBABILITY, MAX_STALL = (
     0.01,
     5.0,
-)  # how often something else has the processor between two looks at the clock, and for how many seconds
+)
 
 
 class InProcessManager:
-    """The manager as a task beside the daemon's, where a child process would have a clock of its own."""
+    """Runs the manager as an asyncio task, because a child process would not share the virtual clock."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings

@@ -1,4 +1,4 @@
-"""Updates that begin with a canary, by real clients and containers."""
+"""Tests canary updates with real clients and containers."""
 
 from tests.harness.services import Services
 
@@ -6,12 +6,12 @@ APPROVAL_PROMPT = "1 of 3 tasks has the new version, the others wait for approva
 
 
 def versions(services: Services) -> list[str]:
-    """What each running task has in its environment."""
+    """Return the environment of each running task."""
     return sorted(" ".join(services.environment(task)) for task in services.running("web"))
 
 
 def test_canary_update_waits_for_approval(services: Services) -> None:
-    """Docker's clients keep the canary, tell the question, and scale meanwhile; the wait outlives the daemon."""
+    """Docker clients preserve the canary setting, show the prompt and can scale. The wait survives a daemon crash."""
     daemon = services.daemon
     services.create(
         "web", "--replicas", "3", "--env", "V=1", "--update-monitor", "100ms", "--rollback-monitor", "100ms"

@@ -1,4 +1,4 @@
-"""Joining, renewing and being let in over real TLS on loopback: who gets a certificate, and what it is good for."""
+"""Tests joining, certificate renewal and authorization over real TLS on loopback."""
 
 import asyncio
 import ssl
@@ -49,7 +49,7 @@ async def server() -> AsyncIterator[Manager]:
 
 
 async def get_as(server: Manager, identity: Identity, path: str) -> Any:
-    """What the port answers the node at `path`. Raises what it refuses with."""
+    """GET `path` as the given node and return the decoded response. Raises the server's error."""
     return msgspec.json.decode(await requests.call_manager_once("GET", server.address, path, Tls(identity).client))
 
 
@@ -88,7 +88,7 @@ async def test_a_wrong_token_is_refused(server: Manager) -> None:
 
 
 async def test_older_manager_cannot_join_cluster_that_uses_newer_features(server: Manager) -> None:
-    """It says nothing of what it knows."""
+    """An older node does not advertise its supported features."""
     await server.put(Receiver(id="r", spec=ReceiverSpec(name="ops")))
     with pytest.raises(
         Conflict, match=r"node old is of an earlier release, which knows no receivers of messages \(ops\)"
@@ -162,7 +162,7 @@ async def test_renewal_keeps_existing_connections_open(server: Manager) -> None:
     assert ports[0] == ports[1]
 
 
-# -- who is let in
+# -- authorization
 
 
 async def test_requests_without_certificate_are_unauthorized(server: Manager) -> None:
@@ -295,7 +295,7 @@ async def test_lagging_manager_accepts_raft_from_newly_promoted_node(server: Man
     with pytest.raises(Forbidden, match="is not a manager"):
         await get_as(server, promoted, STATUS)
     await server.put(replace(server.node("b"), demoted_at=datetime.now(UTC)))
-    with pytest.raises(Forbidden, match="is not a manager"):  # its certificate is from before
+    with pytest.raises(Forbidden, match="is not a manager"):  # its certificate predates the demotion
         await get_as(server, promoted, RAFT_STREAM_PATH)
     await server.put(replace(server.node("b"), demoted_at=datetime.now(UTC) - timedelta(hours=2)))
     await get_as(server, promoted, RAFT_STREAM_PATH)
@@ -324,7 +324,7 @@ async def test_renewal_issues_certificate_for_desired_role(server: Manager) -> N
     identity = await server.join()
     node = server.node(identity.node_id)
     await server.put(replace(node, spec=replace(node.spec, role="manager")))
-    with pytest.raises(Forbidden):  # by its certificate it is a worker still
+    with pytest.raises(Forbidden):  # it still holds a worker certificate
         await get_as(server, identity, STATUS)
     promoted = await renew(server, identity)
     assert promoted.node_id == identity.node_id
@@ -349,7 +349,7 @@ async def test_expired_certificate_is_reissued_with_proof_of_key(server: Manager
     await server.put(Node(id="late"))
     late = issue_identity(server, Peer("late", "worker", CLUSTER), timedelta(seconds=-2))
     assert late.keys is not None
-    with pytest.raises(Unavailable):  # the handshake takes it no more
+    with pytest.raises(Unavailable):  # the TLS handshake rejects it
         await renew(server, late)
     answer = await requests.request_expired_renewal(server.address, late.roots, late.certificate, late.keys.tls)
     back = identity_of(answer, late.keys.tls)
@@ -407,18 +407,18 @@ async def test_ineligible_expired_certificates_are_not_reissued(server: Manager)
             )
 
 
-# -- roots
+# -- root rotation
 
 
 @pytest.mark.parametrize("kind", ["", "ec", "rsa", "ed25519"])
 async def test_root_rotation_completes_while_nodes_join(server: Manager, kind: str) -> None:
-    """By the cluster's own new root, and by users' roots of each kind of key."""
+    """Rotate to a generated root, and to a user-supplied root of each key type."""
     worker, token = await server.join(), server.tokens.worker
     pair = make_root_ca(kind) if kind else None
     config = CAConfig(signing_ca_cert=pair.certificate, signing_ca_key=pair.key) if pair else CAConfig(force_rotate=1)
     spec = replace(server.cluster.spec, ca_config=config)
     await server.put(apply_cluster_spec(server.cluster, spec, server.context.vault))
-    missed, pinned_to = await server.join(), server.identity.roots  # it will know the old root alone
+    missed, pinned_to = await server.join(), server.identity.roots  # it will trust only the old root
     missed = replace(missed, roots=pinned_to)
 
     await report_tls_info(server, worker, missed)
@@ -427,7 +427,7 @@ async def test_root_rotation_completes_while_nodes_join(server: Manager, kind: s
     assert server.cluster.root_rotation.issuing
     await server.renew()
     assert await get_as(server, missed, places.ATTACHMENTS_PATH)
-    joined = await server.join()  # by the old root's token
+    joined = await server.join()  # with the old root's token
     assert server.tokens.worker == token
 
     worker, missed = await renew(server, worker), await renew(server, missed)
@@ -459,7 +459,7 @@ async def test_certificate_from_retired_root_is_rejected(server: Manager) -> Non
 
 
 async def report_tls_info(server: Manager, *identities: Identity) -> None:
-    """Let the nodes tell of their trust as their sessions would, the first time with the roots they are told."""
+    """Report each node's TLS info with the cluster's current trust root, as its session would."""
     for identity in (*identities, server.identity):
         told = tls_info(replace(identity, roots=server.cluster.tls_info.trust_root))
         await server.put(replace(server.node(identity.node_id), description=NodeDescription(tls_info=told)))

@@ -1,4 +1,4 @@
-"""`shoal doctor` on a manager and a worker: what is broken for real is told on both, and told worst first."""
+"""Checks that `shoal doctor` reports real failures on a manager and a worker, most severe first."""
 
 import json
 from typing import Any
@@ -34,7 +34,7 @@ def test_doctor_reports_and_repairs_failures_on_manager_and_worker() -> None:
         assert error_topics(worker) == set()
         assert "Looked at 2 nodes" in manager.shoal("doctor").stdout
 
-        assert worker.shoal("node", "ok-to-stop", "self").returncode == 1  # no manager
+        assert worker.shoal("node", "ok-to-stop", "self").returncode == 1  # not a manager
         assert manager.shoal("node", "ok-to-stop", made.node_id(worker)).stdout.endswith(" may stop now.\n")
         assert "quorum" in manager.shoal("node", "ok-to-stop", "self", "--json").stdout
 
@@ -42,7 +42,7 @@ def test_doctor_reports_and_repairs_failures_on_manager_and_worker() -> None:
         assert error_topics(manager) == error_topics(worker) == {"firewall"}
         run(*worker.inside("nft", "delete table ip filter"))
 
-        run(*worker.inside("sysctl", "net.ipv4.ip_forward=0"))  # of the namespace that both have
+        run(*worker.inside("sysctl", "net.ipv4.ip_forward=0"))  # both nodes share this namespace
         assert error_topics(manager) == {"forwarding"}
         code, found = doctor(worker, "--repair")
         assert [one["Topic"] for one in found if one["Level"] == "repaired"] == ["forwarding"]

@@ -1,4 +1,4 @@
-"""The command line against a real daemon: streams, terminals, exit codes, copies, services."""
+"""Tests the CLI against a real daemon: streams, terminals, exit codes, file copies and services."""
 
 import fcntl
 import json
@@ -38,7 +38,7 @@ HEAVY_MODULES = (
 
 
 def run_ok(daemon: Daemon, *arguments: str, stdin: str | None = None) -> str:
-    """Standard output of a command that must succeed."""
+    """Run a command that must succeed and return its stdout."""
     result = daemon.shoal(*arguments, stdin=stdin)
     assert result.returncode == 0, f"{arguments}: {result.returncode}\n{result.stdout}{result.stderr}"
     return result.stdout
@@ -46,7 +46,7 @@ def run_ok(daemon: Daemon, *arguments: str, stdin: str | None = None) -> str:
 
 @contextmanager
 def container(daemon: Daemon, *arguments: str) -> Iterator[str]:
-    """A container that `run -d` made; removed afterwards."""
+    """Start a container with `run -d`, yield its ID and remove it afterward."""
     name = run_ok(daemon, "run", "-d", *arguments).strip()
     try:
         yield name
@@ -55,7 +55,7 @@ def container(daemon: Daemon, *arguments: str) -> Iterator[str]:
 
 
 class Terminal:
-    """A `shoal` process on a pseudo-terminal of its own."""
+    """Runs a `shoal` process on its own pseudo-terminal."""
 
     def __init__(self, daemon: Daemon, *arguments: str, rows: int = 30, columns: int = 100) -> None:
         self.master, self._slave = os.openpty()
@@ -165,7 +165,7 @@ def test_interactive_run_follows_terminal_resize(shoald: Daemon) -> None:
         shell.wait_for("33 99")
         shell.resize(44, 111)
         shell.process.send_signal(signal.SIGWINCH)
-        shell.type("until stty size | grep ^44; do sleep 0.1; done; exit 5\n")  # what is typed may be ahead of the size
+        shell.type("until stty size | grep ^44; do sleep 0.1; done; exit 5\n")  # input may overtake the resize
         shell.wait_for("44 111")
         assert shell.end() == 5
 
@@ -174,7 +174,7 @@ def test_run_and_exec_set_initial_terminal_size(shoald: Daemon) -> None:
     with terminal(shoald, "run", "--rm", "-it", "busybox", "stty", "size", rows=33, columns=99) as shell:
         shell.wait_for("33 99")
         assert shell.end() == 0
-    # An exec may be a moment ahead of its terminal's size: until that is there stty says nothing, and succeeds.
+    # An exec may start before its terminal size is set. Until then, stty prints nothing but succeeds.
     size = ("sh", "-c", 'until size=$(stty size) && [ "$size" ]; do :; done; echo "$size"')
     with (
         container(shoald, "busybox", "sleep", "1000") as name,

@@ -1,4 +1,4 @@
-"""A tour through the Engine API by aiodocker."""
+"""Exercises the Engine API with aiodocker."""
 
 import asyncio
 import io
@@ -17,7 +17,7 @@ SLEEP = ["sleep", "100000"]
 
 
 async def until_true(condition: Callable[[], Awaitable[bool]]) -> None:
-    """Ask again until it is so; the client's own time limit ends a wait in vain."""
+    """Poll until the condition holds. The `aio` fixture's timeout bounds the wait."""
     while not await condition():  # noqa: ASYNC110 - what is waited for happens in another process
         await asyncio.sleep(0.05)
 
@@ -124,7 +124,7 @@ async def test_aiodocker_images_volumes_and_networks(aio: aiodocker.Docker) -> N
     async with aio.images.export_image("aio:1") as body:
         assert len(await body.read()) > 512
     with pytest.raises(aiodocker.exceptions.DockerError, match="does not exist"):
-        await aio.images.push("localhost:9/nope")  # its header for nobody's account is no JSON
+        await aio.images.push("localhost:9/nope")  # its anonymous auth header is not JSON
     await aio.images.delete("aio:1")
     await aio.images.delete("aio:2")
     with pytest.raises(aiodocker.exceptions.DockerError, match="cannot be reached"):

@@ -1,4 +1,4 @@
-"""A tour through the Engine API by docker-py."""
+"""Exercises the Engine API with docker-py."""
 
 import gc
 import io
@@ -34,7 +34,7 @@ def py(shoald: Daemon) -> Iterator[docker.DockerClient]:
 
 @pytest.fixture(autouse=True)
 def collected() -> Iterator[None]:
-    """What a test leaves to the garbage collector is collected before the next module's tests, which take it amiss."""
+    """Collect garbage after each test, so that unclosed connections do not fail tests in later modules."""
     yield
     gc.collect()
 
@@ -89,7 +89,7 @@ def test_docker_py_runs_containers(py: docker.DockerClient) -> None:
 
 
 def test_docker_py_low_level_api(py: docker.DockerClient) -> None:
-    options = py.api.create_host_config(init=True, volume_driver="nfs")  # which nothing here needs
+    options = py.api.create_host_config(init=True, volume_driver="nfs")  # no volume uses the driver
     made = py.api.create_container("busybox", SLEEP, runtime="runc", host_config=options)
     assert made["Warnings"] == []
     host = py.api.inspect_container(made)["HostConfig"]
@@ -229,4 +229,4 @@ def test_docker_py_services(py: docker.DockerClient) -> None:
     until(lambda: py.containers.list(filters={"label": "com.docker.swarm.service.name=py-service"}) == [], "gone")
     secret.remove()
     config.remove()
-    assert py.swarm.attrs["JoinTokens"] == {"Worker": "", "Manager": ""}  # nobody joins a node that is alone
+    assert py.swarm.attrs["JoinTokens"] == {"Worker": "", "Manager": ""}  # standalone nodes have no tokens

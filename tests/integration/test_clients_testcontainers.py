@@ -1,4 +1,4 @@
-"""testcontainers for Python, with a stand-in for its helper image."""
+"""Runs testcontainers for Python against a daemon, with a stub of its Ryuk image."""
 
 import subprocess
 import sys
@@ -12,7 +12,7 @@ from tests.harness.wait import until
 
 @requires_plugin("compose")
 def test_testcontainers(shoald: Daemon, tmp_path: Path) -> None:
-    """In the daemon's network namespace, where its published ports are."""
+    """The client runs in the daemon's network namespace, where the published ports are."""
     (tmp_path / "reaper.tar").write_bytes(reaper_archive())
     shoald.docker("load", "-i", str(tmp_path / "reaper.tar"))
     done = subprocess.run(

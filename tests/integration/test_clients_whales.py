@@ -1,4 +1,4 @@
-"""A tour through the Engine API by python-on-whales, which drives the docker command line."""
+"""Exercises the Engine API with python-on-whales, which drives the Docker CLI."""
 
 from pathlib import Path
 
@@ -12,7 +12,7 @@ from tests.harness.wait import until
 pytestmark = pytest.mark.usefixtures("no_leftovers")
 TICKING = ["sh", "-c", "i=0; while :; do i=$((i+1)); echo tick $i; sleep 0.05; done"]
 SLEEP = ["sleep", "100000"]
-SLEEP_UNTIL_SIGTERM = ["sh", "-c", "trap exit TERM; sleep 100000 & wait"]  # ends when it is asked to
+SLEEP_UNTIL_SIGTERM = ["sh", "-c", "trap exit TERM; sleep 100000 & wait"]
 
 
 @pytest.fixture(scope="module")

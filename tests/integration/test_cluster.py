@@ -1,4 +1,4 @@
-"""A cluster of several daemons by the docker command line: joining, roles, leaving, and the death of managers."""
+"""Tests a multi-daemon cluster through the Docker CLI: joining, roles, leaving and manager failure."""
 
 from collections.abc import Iterator
 
@@ -12,7 +12,7 @@ from tests.harness.wait import until
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[DaemonCluster]:
-    """Three managers and a worker."""
+    """Yield a cluster of three managers and a worker."""
     with daemon_cluster(3, 1) as made:
         made.load()
         yield made

@@ -1,4 +1,4 @@
-"""Backups of a cluster's volumes: one target for all nodes, and the node that has a volume saves it."""
+"""Tests volume backups in a cluster: all nodes share one target, and the node that holds a volume backs it up."""
 
 import json
 from collections.abc import Iterator
@@ -36,7 +36,7 @@ def add_target(manager: Daemon) -> None:
 
 
 def create_writer_service(one: Daemon, service: str, volume: str, node: str) -> None:
-    """A service whose task has written to the volume on the node."""
+    """Create a service whose task writes to the volume on the given node."""
     mount = f"type=volume,source={volume},target=/data"
     command = "echo here >/data/file; exec sleep 100000"
     only = f"node.id=={node}"
@@ -162,7 +162,7 @@ def test_backup_plan_backs_up_volume_on_its_primary(made: DaemonCluster, tmp_pat
 
 
 def test_volume_of_lost_primary_is_restored_on_another_node(failover_cluster: DaemonCluster, tmp_path: Path) -> None:
-    """What the lost node had is set aside when it comes back."""
+    """The lost node's data is set aside when the node returns."""
     manager, worker = failover_cluster.daemons
     ids = failover_cluster.node_id(manager), failover_cluster.node_id(worker)
     add_target(manager)

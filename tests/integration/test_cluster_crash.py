@@ -1,7 +1,7 @@
-"""shoald is killed at a random moment of founding, joining, promotion, demotion and leaving: the node is what it was or what
-it was to become, and the same command again makes it so.
+"""Kills shoald at a random point during init, join, promotion, demotion and leave.
 
-Each seed is a round of all steps on one node. CRASH_ROUNDS asks for more of them than the one that always runs.
+The node must end up in either the old or the new state, and repeating the command must complete the change. Each seed runs all
+steps on one node. CRASH_ROUNDS sets the number of seeds (default 1).
 """
 
 import os
@@ -23,7 +23,7 @@ ROUNDS = range(int(os.environ.get("CRASH_ROUNDS", "1")))
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[DaemonCluster]:
-    """Two managers, and a third daemon to which all this happens."""
+    """Yield two managers and a third daemon, which is the one that crashes."""
     with daemon_cluster(3, form=False) as made:
         made.init()
         made.join(made[1], "manager")
@@ -32,14 +32,14 @@ def cluster() -> Iterator[DaemonCluster]:
 
 
 def _is_standalone(one: Daemon) -> bool:
-    """Whether the node is a cluster of its own; as such it has no address for others."""
+    """Return whether the node is standalone, in which case it advertises no address."""
     return not one.ask("/info")["Swarm"]["NodeAddr"]
 
 
 def _crash_during(victim: Daemon, command: Callable[[], subprocess.Popen[bytes]], delay: float) -> None:
-    """Begin the command, kill the victim's shoald after a while, start it again."""
+    """Start the command, kill the victim's daemon after `delay` seconds, and restart it."""
     client = command()
-    time.sleep(delay)  # the moment is the test
+    time.sleep(delay)  # crash at a random point
     victim.kill()
     client.wait(30)
     victim.start()
@@ -89,7 +89,7 @@ def _leave_with_crash(cluster: DaemonCluster, random: Random) -> None:
 
 
 def _until_role(cluster: DaemonCluster, role: str) -> None:
-    """The victim is ready in its role, and says so itself."""
+    """Wait until both the cluster and the victim report that it is ready in `role`."""
     victim, managers = cluster[2], 3 if role == "manager" else 2
 
     def has_converged() -> bool:
@@ -106,7 +106,7 @@ def _until_role(cluster: DaemonCluster, role: str) -> None:
 
 
 def _remove_stale_nodes(cluster: DaemonCluster) -> None:
-    """The nodes that the victim was, and those that it never became, can be removed."""
+    """Remove the node records left by the victim's earlier identities and incomplete joins."""
     kept = {cluster.node_id(one) for one in cluster.daemons[:2]}
     for id in cluster[0].docker("node", "ls", "-q").split():
         if id not in kept:
@@ -128,7 +128,7 @@ def test_membership_changes_survive_a_crash(cluster: DaemonCluster, seed: int) -
 
 @pytest.mark.parametrize("seed", ROUNDS)
 def test_swarm_init_survives_a_crash(seed: int) -> None:
-    """Services and containers of the node's own go on, whatever became of the founding."""
+    """The node's services and containers keep running, whether or not the interrupted init took effect."""
     random = Random(seed)
     with daemon_cluster(1, form=False) as one:
         founder, services = one[0], Services(one[0])

@@ -1,4 +1,4 @@
-"""A cluster whose managers lock their keys: what a restart leaves closed, and by which key it opens."""
+"""Tests autolock: what stays locked after a manager restarts, and which key unlocks it."""
 
 import base64
 import threading
@@ -26,7 +26,7 @@ EARLY = "written-before-there-was-a-key"
 
 @pytest.fixture(scope="module")
 def shared_cluster() -> Iterator[DaemonCluster]:
-    """Three managers and a worker, on each of which a task runs."""
+    """Yield three managers and a worker, each running one task."""
     with daemon_cluster(3, 1) as made:
         made.load()
         services = Services(made[0])
@@ -91,7 +91,7 @@ def _restart(one: Daemon) -> None:
 
 
 def _files_with(one: Daemon, *needles: bytes) -> list[Path]:
-    """Files below the daemon's folders that contain one of these."""
+    """Return the daemon's files that contain any of `needles`."""
     return files_containing(one.folder, *needles, without=("layers", "netns"))
 
 
@@ -109,7 +109,7 @@ def test_restarted_manager_stays_locked_until_key_is_provided(cluster_without_au
     keys = _keys(locked)
     assert keys is not None
     task = locked.docker("ps", "-q")
-    patient = ("--dispatcher-heartbeat", "20s")  # a node that starts slowly is not taken for one that is down
+    patient = ("--dispatcher-heartbeat", "20s")  # keeps a slow restart from marking the node down
     said = cluster[0].docker("swarm", "update", "--autolock=true", *patient)
     key = _unlock_key(cluster[0])
     assert key in said
@@ -146,7 +146,7 @@ def _list_container_ids(one: Daemon) -> set[str]:
 
 
 def _check_still_runs_tasks(cluster: DaemonCluster, locked: Daemon) -> None:
-    """As a worker: new tasks start there, and those of before are nowhere else."""
+    """Check that the locked manager still acts as a worker: it starts new tasks, and its existing tasks are not replaced."""
     with closing(Services(cluster[0])) as services:
         kept = {task["ID"] for task in services.tasks("kept")}
         containers = _list_container_ids(locked)
@@ -242,7 +242,7 @@ def test_restart_needs_no_key_after_autolock_is_disabled(cluster: DaemonCluster)
 
 
 def _record_identities(one: Daemon, over: threading.Event) -> list[Identity]:
-    """Every state of the node's identity file until then."""
+    """Record every version of the node's identity file until `over` is set."""
     seen = [_identity(one)]
     while not over.wait(0.001):
         if (now := _identity(one)) != seen[-1]:

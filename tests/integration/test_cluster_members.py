@@ -1,4 +1,4 @@
-"""Who belongs to a cluster, and as what: roles in every order, the quorum that is kept, nodes that are thrown out."""
+"""Tests cluster membership: role changes, quorum protection, node removal and key rotation."""
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -14,7 +14,7 @@ from tests.harness.wait import until
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[DaemonCluster]:
-    """Three managers and two workers."""
+    """Yield a cluster of three managers and two workers."""
     with daemon_cluster(3, 2) as made:
         made.load()
         yield made
@@ -51,7 +51,7 @@ def test_the_leader_is_demoted_and_promoted_again(cluster: DaemonCluster, servic
 
 
 def test_rotated_cluster_key_reaches_all_managers(cluster: DaemonCluster, services: Services) -> None:
-    """Also one that was away meanwhile: until it has asked another one for a certificate it opens nothing that is new."""
+    """A manager that was down cannot decrypt new data until it has renewed its certificate through another manager."""
     one, away = cluster.leader(cluster[0]), cluster[2] if cluster.leader(cluster[0]) is not cluster[2] else cluster[1]
     one.docker("secret", "create", "kept", "-", stdin="hush")
     away.stop()
@@ -86,7 +86,7 @@ def test_key_rotation_completes_despite_leader_crash_and_promotion(cluster: Daem
 
 
 def _check_token(token: str, *managers: Daemon) -> None:
-    """Each of them opens what the store holds sealed."""
+    """Check that each manager can decrypt the join token in the store."""
     for manager in managers:
         until(lambda: not manager.refusal("/swarm"), "it has the key")  # noqa: B023
         assert manager.docker("swarm", "join-token", "-q", "worker") == token
@@ -102,7 +102,7 @@ def test_a_manager_is_not_removed_before_it_is_demoted(cluster: DaemonCluster) -
 
 
 def test_demotion_that_would_lose_quorum_is_rejected(cluster: DaemonCluster) -> None:
-    """Of three managers one dies: none of the others can go, but the dead one can, by and for good."""
+    """With one of three managers dead, only the dead one can be demoted and removed."""
     leader = cluster.leader(cluster[0])
     other, dead = (one for one in cluster.daemons[:3] if one is not leader)
     lost, kept = cluster.node_id(dead), cluster.node_id(other)
@@ -198,7 +198,7 @@ def test_engine_labels_affect_scheduling(cluster: DaemonCluster, services: Servi
 
 
 def try_join(cluster: DaemonCluster, worker: Daemon, by: Daemon) -> bool:
-    """Tokens name the root, so one that was read just before a change of root is refused."""
+    """Try to join, and return False if the token is rejected. Tokens pin the root CA, so a rotation invalidates them."""
     try:
         cluster.join(worker, "worker", by)
     except AssertionError as refused:
@@ -209,7 +209,7 @@ def try_join(cluster: DaemonCluster, worker: Daemon, by: Daemon) -> bool:
 
 
 def test_root_ca_rotation_does_not_disrupt_running_cluster(cluster: DaemonCluster, services: Services) -> None:
-    """With a service under way, and a node that joins in between: no session is lost for long, no task begins anew."""
+    """While a service runs and a node joins, no node may be marked down and no task may restart."""
     old = cluster[0].docker("swarm", "ca").strip()
     worker, away = cluster[4], cluster.node_id(cluster[4])
     services.create("kept", "--replicas", "5", "--constraint", f"node.id!={away}")
@@ -218,7 +218,7 @@ def test_root_ca_rotation_does_not_disrupt_running_cluster(cluster: DaemonCluste
     cluster[1].docker("swarm", "ca", "--rotate", "--detach")
     with services.client("events", "--filter", "type=node") as seen:
         worker.docker("swarm", "leave")
-        cluster[0].docker("node", "rm", "--force", away)  # or the rotation waits for it
+        cluster[0].docker("node", "rm", "--force", away)  # otherwise the rotation waits for it
         until(lambda: try_join(cluster, worker, cluster[2]), "it joins by a token that is not out of date meanwhile")
         again = ("swarm", "ca", "--rotate", "--quiet")
         until(
@@ -288,7 +288,7 @@ def test_offline_role_changes_apply_and_force_new_cluster_drops_lost_managers() 
             until(
                 lambda lost=lost: "it was removed" in swarm_error(lost), "it hears of it when it comes back", every=0.1
             )  # type: ignore[misc]
-            lost.stop()  # two of them would be a majority of the old group, and go on by themselves
+            lost.stop()  # together the two would form a quorum of the old group
         made.until_nodes(first, 2, managers=1)
 
 

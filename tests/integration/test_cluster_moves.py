@@ -1,4 +1,4 @@
-"""Nodes that come back as others left them: with an empty disk, a lost log, another address, or a twin."""
+"""Tests nodes that return with an empty disk, a lost Raft log, a new address or a cloned identity."""
 
 import shutil
 from collections.abc import Iterator
@@ -17,7 +17,7 @@ DISK = "/var/lib/shoal"
 
 @pytest.fixture(scope="module")
 def made() -> Iterator[ClusterLab]:
-    """Three managers and two workers that chose their addresses by themselves, with a task on each."""
+    """Yield three managers and two workers with autodetected addresses, each running one task."""
     with lab(managers=3, workers=2, form=False) as formed:
         first, *others = formed.hosts
         first.docker("swarm", "init")
@@ -56,7 +56,7 @@ def _container(host: Host) -> str:
 
 
 def _remove_node(made: ClusterLab, node: str) -> bool:
-    """Raises LabError while it may not be removed."""
+    """Remove the node and return True. Raises LabError while it cannot be removed yet."""
     call_host_api(made.managers[0], f"/nodes/{node}", method="DELETE")
     return True
 
@@ -74,7 +74,7 @@ def _other_ip(host: Host, distance: int = 110) -> str:
 
 @pytest.fixture
 def guests(made: ClusterLab) -> Iterator[dict[str, str]]:
-    """Host → address of a container on it, on a network of both."""
+    """Attach a container on each of two hosts to one overlay network, and yield their addresses by host name."""
     hosts = (made.workers[0], made.managers[1])
     made.cluster.ask("network", "create", "-d", "overlay", "--attachable", "mesh")
     for host in hosts:
@@ -137,11 +137,12 @@ def test_manager_reports_error_if_new_address_is_ambiguous(made: ClusterLab) -> 
     manager, other = made.managers[2], _other_ip(made.managers[2])
     third = _other_ip(manager, 120)
     device = manager.run("sh", "-c", f"ip -o addr show to {manager.ip} | cut -d' ' -f2").strip()
+    # one batch, since a single new address would be adopted
     changes = (
         f"del {manager.ip}",
         f"add {other}",
         f"add {third}",
-    )  # in one go: with one new address there is nothing to guess
+    )
     manager.run("ip", "-batch", "-", stdin="".join(f"addr {change}/24 dev {device}\n" for change in changes))
     try:
         made.cluster.until(lambda: other in _info(manager, "Error"), "it says that it cannot choose")
@@ -171,7 +172,6 @@ def test_manager_recovers_from_lost_raft_log(made: ClusterLab) -> None:
 
 
 def test_worker_with_wiped_disk_joins_as_new_node(made: ClusterLab) -> None:
-    """It joins as a new node, and the old one can be removed."""
     worker, old = made.workers[1], _info(made.workers[1], "NodeID")
     worker.kill()
     worker.boot()
@@ -212,7 +212,7 @@ def test_cloned_manager_is_rejected(made: ClusterLab) -> None:
 
 
 def _clone_node_state(source: Host, target: Host) -> None:
-    """The second host's disk becomes what the first one's identity and state is."""
+    """Replace the target's identity and state with a copy of the source's."""
     target.stop()
     for name in ("swarm", "session", "raft"):
         there, here = (host.root / DISK.lstrip("/") / name for host in (source, target))

@@ -1,4 +1,4 @@
-"""The cluster's registry on hosts that are apart: pushed to one, kept by two, pulled by all, also after the first is lost."""
+"""Tests the cluster registry on separate hosts: an image pushed to one is stored on two and survives the loss of the first."""
 
 import json
 import subprocess
@@ -43,7 +43,7 @@ def push(host: Host, tag: str) -> None:
 
 
 def remove_images(host: Host) -> None:
-    """All images but those that a container needs."""
+    """Remove all images that no container uses."""
     host.docker("rmi", "-f", *{*host.docker("images", "-aq").split()})
 
 

@@ -1,4 +1,4 @@
-"""Secrets and configs in a cluster: they are where a task needs them, for as long as it does, and nowhere else."""
+"""Checks that secrets and configs exist only on the nodes whose tasks need them, and only for as long as needed."""
 
 import base64
 
@@ -14,8 +14,10 @@ CONFIG = "another-marker-for-a-config-0815"
 
 
 def _files_with_marker(one: Daemon, marker: str, *, also_memory: bool = False) -> list[str]:
-    """Files of the daemon, logs included, that hold the marker, plain or in base64; those on tmpfs mounts of their own where
-    `also_memory`."""
+    """Return the daemon's files, including logs, that contain the marker in plain text or base64.
+
+    Separate tmpfs mounts are searched only with `also_memory`.
+    """
     needles = [marker.encode(), *(base64.b64encode(b"x" * n + marker.encode())[8:-8] for n in range(3))]
     memory = [] if also_memory else mounts_below([one.folder])
     return [str(path) for path in files_containing(one.folder, *needles, without=("netns", *memory))]
@@ -34,7 +36,7 @@ def test_secrets_reach_only_their_tasks_and_never_the_disk() -> None:
             _check_mounted_in_container(user, tasks[0]["Status"]["ContainerStatus"]["ContainerID"])
             _check_not_leaked(cluster, services)
             user.kill()
-            user.start()  # the secrets come again by the session, not from a disk
+            user.start()  # secrets are resent by the manager, not read from disk
             cluster.until_nodes(cluster[0], 5, managers=3)
             assert {task["ID"] for task in services.until_running("user", 2)} == {task["ID"] for task in tasks}
             _check_not_leaked(cluster, services)

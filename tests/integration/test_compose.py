@@ -1,4 +1,4 @@
-"""`docker compose` with its defaults, BuildKit among them, against one daemon."""
+"""Tests `docker compose` with its defaults, including BuildKit, against one daemon."""
 
 import json
 import signal
@@ -17,7 +17,7 @@ pytestmark = [requires_plugin("compose"), requires_plugin("buildx")]
 
 
 class Project(DockerCli):
-    """`docker compose` in a folder."""
+    """Runs `docker compose` in a project directory."""
 
     def __init__(self, shoald: Daemon, folder: Path) -> None:
         super().__init__(shoald, folder)
@@ -30,7 +30,7 @@ class Project(DockerCli):
             path.write_text(content)
 
     def compose(self, *arguments: str) -> str:
-        """Its standard output."""
+        """Run a compose command that must succeed and return its stdout."""
         done = self.run("compose", *arguments, cwd=self.folder)
         assert done.returncode == 0, done.stderr
         return done.stdout
@@ -38,7 +38,7 @@ class Project(DockerCli):
 
 @pytest.fixture
 def project(shoald: Daemon, tmp_path: Path) -> Iterator[Project]:
-    """It is taken down afterwards."""
+    """Yield a project and take it down afterward."""
     made = Project(shoald, tmp_path)
     yield made
     made.compose("--profile", "*", "down", "-v", "-t", "0")
@@ -99,7 +99,7 @@ secrets: {{token: {{file: ./token}}}}
 
 
 def test_multi_service_project_lifecycle(project: Project) -> None:
-    """Secrets, configs, volumes, profiles, dependencies, links; then run, scale and down."""
+    """Covers secrets, configs, volumes, profiles, dependencies and links, then run, scale and down."""
     project.write(
         {
             "compose.yaml": """
@@ -142,7 +142,7 @@ configs: {inline: {content: "value ${VALUE}"}}
 
 
 def test_watch_syncs_saved_file(project: Project) -> None:
-    """As editors do it: a new file, renamed over the old one."""
+    """The file is saved as editors do it, by renaming a new file over the old one."""
     project.write(
         {
             "compose.yaml": """

@@ -1,4 +1,4 @@
-"""Compose files as Docker's clients and ours print them: whichever printed it, it is the same stack, and the same for each of them."""
+"""Checks that the `config` output of `docker stack`, `docker compose` and `shoal stack` describes the same stack."""
 
 import os
 import subprocess
@@ -138,7 +138,7 @@ services:
 
 
 class ConfigCommands:
-    """The three commands, in a folder, without any daemon."""
+    """Runs the three `config` commands in a directory, without a daemon."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -151,7 +151,7 @@ class ConfigCommands:
         return name
 
     def printed(self, *files: str) -> dict[str, str]:
-        """By who printed it."""
+        """Return each command's output by command name."""
         by_c = [word for file in files for word in ("-c", file)]
         return {
             "docker stack": self._run("docker", "stack", "config", *by_c),
@@ -164,16 +164,14 @@ class ConfigCommands:
         return self._run("docker", "compose", "-p", "shop", *by_f, "config")
 
     def stack(self, *files: str) -> Any:
-        """What a deploy asks the managers for."""
+        """Return the specs that a deploy would send to the managers."""
         found = translate_project(
             "shop", normalize_project(load_compose([str(self._folder / file) for file in files], {}))
         )
         assert found.faults == []
         for service in found.services.values():
             for mount in service["TaskTemplate"]["ContainerSpec"].get("Mounts", ()):
-                mount.pop(
-                    "BindOptions", None
-                )  # `docker compose` makes folders of the short form that are missing, and says so
+                mount.pop("BindOptions", None)  # `docker compose` adds create_host_path to short-form binds
         return found.services, found.networks, found.secrets, found.configs
 
     def _run(self, *command: str) -> str:
@@ -190,7 +188,10 @@ def printers(tmp_path: Path) -> ConfigCommands:
 
 
 def check_same_stack(printers: ConfigCommands, *files: str) -> None:
-    """All three print the same stack, also of what ours printed. (`docker stack` does not read what `docker compose` prints.)"""
+    """Check that all three commands print the same stack, for the given files and for Shoal's output.
+
+    The output of `docker compose` is not fed back, because `docker stack` cannot read it.
+    """
     wanted, first = printers.stack(*files), printers.printed(*files)
     ours = printers.write("ours.yaml", first["shoal stack"])
     for printed in (first, printers.printed(ours)):

@@ -1,4 +1,4 @@
-"""Containers' lives through the docker command line and the API: one daemon, real namespaces and processes."""
+"""Tests the container lifecycle through the Docker CLI and the API, with one daemon and real namespaces and processes."""
 
 import json
 import os
@@ -28,7 +28,7 @@ SLEEP = ("busybox", "sleep", "1000")
 
 @pytest.fixture(autouse=True)
 def _clean(shoald: Daemon) -> Iterator[None]:
-    """Every test leaves the daemon without containers, and the machine as it was."""
+    """Remove all containers after each test and check that the host is unchanged."""
     before = shoald.snapshot()
     yield
     shoald.clear()
@@ -36,7 +36,7 @@ def _clean(shoald: Daemon) -> Iterator[None]:
 
 
 def _leftovers(before: Snapshot, shoald: Daemon) -> list[str]:
-    """What containers left; the ingress network may come at any time and is not theirs."""
+    """Return the resources that containers leaked. The ingress network is ignored because it can appear at any time."""
     found = before.differences(shoald.snapshot())
     return [line for line in found if not line.startswith(("nft:", "links: new br-"))]
 
@@ -267,7 +267,7 @@ def test_container_id_appears_in_docker_compatible_paths(shoald: Daemon) -> None
 
 
 def test_very_low_nofile_ulimit_works(shoald: Daemon) -> None:
-    """Fewer than the runtime itself needs."""
+    """The limit is lower than what the runtime itself needs."""
     count = ("sh", "-c", "ulimit -n; ulimit -Hn")
     assert shoald.docker("run", "--rm", "--ulimit", "nofile=10", "busybox", *count).split() == ["10", "10"]
     shoald.docker("run", "-d", "--name", "few", "--ulimit", "nofile=5:40", *SLEEP)
@@ -304,7 +304,7 @@ def test_resource_limits_are_applied_and_updated(shoald: Daemon) -> None:
     stats = shoald.ask("/containers/lim/stats?stream=false")
     assert stats["memory_stats"]["limit"] == 128 << 20
     assert inspect(shoald, "lim")["HostConfig"]["Memory"] == 128 << 20
-    # Clients may send back what they know of a container.
+    # Clients may send unchanged fields back in an update.
     body = {"PidsLimit": 0, "Ulimits": [{"Name": "nofile", "Soft": 90, "Hard": 90}], "Devices": host["Devices"]}
     assert shoald.status("/containers/lim/update", body=body) == 200
     assert inspect(shoald, "lim")["HostConfig"]["PidsLimit"] == 0
@@ -513,7 +513,7 @@ def test_cdi_device_is_injected(shoald: Daemon, tmp_path: Path) -> None:
 
 
 def test_container_runs_with_non_default_runtime(shoald: Daemon) -> None:
-    """Its containers live as others do, under this daemon and the next."""
+    """Its containers support the normal lifecycle, including across a daemon crash."""
     known = shoald.ask("/info")["Runtimes"]
     other = next((name for name in known if name != "crun"), None)
     if other is None:
@@ -522,7 +522,7 @@ def test_container_runs_with_non_default_runtime(shoald: Daemon) -> None:
     found = inspect(shoald, "other")
     assert found["HostConfig"]["Runtime"] == other
     if other == "runc":
-        assert (shoald.state / "runtime" / found["Id"] / "state.json").exists()  # runc's own record
+        assert (shoald.state / "runtime" / found["Id"] / "state.json").exists()  # runc's state file
     shoald.kill()
     shoald.start()
     for action in ("pause", "unpause"):
@@ -548,7 +548,7 @@ def test_list_filters(shoald: Daemon) -> None:
     assert listed("label=x") == listed("label=x=1") == listed("volume=vol") == listed("volume=/v") == {"aa"}
     port = shoald.docker("port", "aa", "80").strip().rpartition(":")[2]
     assert listed(f"publish={port}") == listed(f"publish={port}-{port}/tcp") == {"aa"}
-    assert listed("publish=80") == set()  # the port in the container
+    assert listed("publish=80") == set()  # 80 is the container port
     assert listed("expose=90/tcp") == {"bb"}
     assert listed("expose=90/tcp", f"publish={port}") == {"aa", "bb"}
     assert listed("before=bb") == {"aa"}
@@ -566,7 +566,7 @@ def test_list_filters(shoald: Daemon) -> None:
 
 
 def test_ancestor_filter_matches_image_and_its_descendants(shoald: Daemon) -> None:
-    """Images with equal layers are none of each other's."""
+    """Images with identical layers are not ancestors of each other."""
     for name, base in (("one", "busybox"), ("two", "busybox"), ("three", "two")):
         shoald.shoal("build", "-t", name, "-", stdin=f"FROM {base}\nENV NAME={name}\n")
         shoald.docker("create", "--name", name, name)
@@ -614,7 +614,7 @@ def test_docker_py_drives_a_container(shoald: Daemon) -> None:
 
 
 def test_container_resources_are_released_before_die_event(shoald: Daemon) -> None:
-    """Its `die` event is the sign for clients to remove it and its network, and to take its port."""
+    """After `die`, clients expect to remove the container and its network, and to reuse its port."""
     client = shoald.client()
     network = client.networks.create("held")
     options = {"network": "held", "ports": {"80/tcp": ("127.0.0.1", 18080)}, "detach": True}
@@ -642,7 +642,7 @@ def test_network_connect_applies_immediately_or_on_next_start(shoald: Daemon) ->
     shoald.docker("network", "create", "side")
     shoald.docker("create", "--name", "one", *SLEEP)
     shoald.docker("network", "connect", "side", "one")
-    shoald.docker("network", "connect", "--alias", "uno", "side", "one")  # the later word counts
+    shoald.docker("network", "connect", "--alias", "uno", "side", "one")  # the later call wins
     shoald.docker("start", "one")
     endpoints = inspect(shoald, "one")["NetworkSettings"]["Networks"]
     assert set(endpoints) == {"bridge", "side"}

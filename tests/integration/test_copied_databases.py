@@ -1,4 +1,4 @@
-"""Copies of a real database that is written all the time, on real disks of several nodes."""
+"""Tests replication of a real database under constant writes, on real disks of several nodes."""
 
 import json
 import shutil
@@ -57,7 +57,7 @@ def replica_path(node: Daemon, name: str = "shop_data") -> Path | None:
 
 
 def is_consistent(database: Path) -> bool:
-    """Money only moves from one account to another."""
+    """Return whether the database is intact and its total balance, which transfers preserve, is unchanged."""
     with closing(sqlite3.connect(database)) as db:
         intact = db.execute("PRAGMA integrity_check").fetchone() == ("ok",)
         return intact and db.execute("SELECT sum(money), count(*) FROM account").fetchone() == (500_000, 5000)
@@ -106,7 +106,7 @@ def test_hooks_run_in_container_before_and_after_replication(nodes: DaemonCluste
     assert nodes[0].shoal("up", "-d", "-f", str(file)).returncode == 0
 
     def dump() -> str:
-        """In the copy. One that was made before the container ran has none."""
+        """Return the dump in the replica. A snapshot taken before the container started has none."""
         copies = (replica_path(node, "dumps_good") for node in nodes.daemons)
         return "".join(copy.joinpath("dump").read_text() for copy in copies if copy and (copy / "dump").exists())
 
@@ -118,7 +118,8 @@ def test_hooks_run_in_container_before_and_after_replication(nodes: DaemonCluste
         found = {one["Name"]: one for one in nodes[0].ask("/shoal/v1/cluster/volumes")}
         return str(found["dumps_bad"]["Trouble"])
 
-    until(lambda: "(before) in container dumps" in replication_error(), replication_error, timeout=150)  # likewise
+    # the first snapshot may predate the container
+    until(lambda: "(before) in container dumps" in replication_error(), replication_error, timeout=150)
     assert "no room" in replication_error()
     until((home.parents[1] / "dumps_bad" / "_data" / "behind").exists, "the command behind runs in any case")
 

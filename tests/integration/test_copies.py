@@ -1,4 +1,4 @@
-"""Copies of volumes between nodes over real TLS and on a real disk, while programs write to them."""
+"""Tests volume replication between nodes over real TLS and on a real disk."""
 
 import asyncio
 import fcntl
@@ -40,7 +40,7 @@ from worker.sharing.sharing import BlobSharing
 from worker.volumes.local import LocalVolumes
 
 _NO_CONTAINERS = SimpleNamespace(list=list, get=ContainerIndex().get)
-TCP_REPAIR = 19  # of linux/tcp.h: a socket with it is closed in silence
+TCP_REPAIR = 19  # from linux/tcp.h; closing such a socket sends no packet
 
 
 async def _raise_unavailable(_: object) -> Any:
@@ -48,7 +48,7 @@ async def _raise_unavailable(_: object) -> Any:
 
 
 class Node:
-    """One without containers."""
+    """Runs replication and backups for a node without containers."""
 
     def __init__(self, id: str, folder: Path, sharing: BlobSharing) -> None:
         self.id = id
@@ -88,7 +88,7 @@ class ReplicationTestbed:
         return node
 
     def home(self, name: str, node_id: str, *copies: str, **more: Any) -> None:
-        """As the managers tell all nodes."""
+        """Announce a volume's placement to all nodes, as the managers do."""
         addresses = {node.id: node.sharing.address for node in self.nodes.values()}
         spec = VolumeHomeSpec(name=name, copies=len(copies))
         before = self.homes.get(name)
@@ -109,7 +109,7 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[ReplicationTes
             with warm.use_fork_server():
                 yield ReplicationTestbed(stack, folder)
     finally:
-        await asyncio.get_running_loop().shutdown_default_executor()  # threads outlive the tasks that began them
+        await asyncio.get_running_loop().shutdown_default_executor()  # threads outlive the tasks that started them
         shutil.rmtree(folder)
 
 
@@ -166,7 +166,7 @@ async def test_returning_primary_does_not_send_data_from_old_epoch(world: Replic
     (Path((await one.volumes.create("data")).mountpoint) / "file").write_bytes(b"old")
     world.home("data", "a", "b")
     await one.copies.run_final_sync("data", "b")
-    await one.volumes.acquire("data", "somebody")  # so it cannot be put away
+    await one.volumes.acquire("data", "somebody")  # prevents it from being set aside
     world.home("data", "b", "a")
     await two.copies.ensure_ready(["data"])
     (Path(two.volumes.get("data").mountpoint) / "file").write_bytes(b"new")
@@ -197,7 +197,7 @@ async def test_move_ignores_quiesce_cooldown(world: ReplicationTestbed) -> None:
 async def test_final_sync_of_move_bypasses_concurrency_limit(world: ReplicationTestbed) -> None:
     one, two = await world.node("a"), await world.node("b")
     await one.volumes.create("data")
-    one.copies._sync_slots = asyncio.Semaphore(0)  # all are taken
+    one.copies._sync_slots = asyncio.Semaphore(0)  # all slots are busy
     world.home("data", "a", moving="b", closed=True)
     async with asyncio.timeout(120):
         await one.copies.run_final_sync("data", "b")
@@ -207,7 +207,7 @@ async def test_final_sync_of_move_bypasses_concurrency_limit(world: ReplicationT
 async def test_replication_connections_use_tcp_keepalive(
     world: ReplicationTestbed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else one that lost its power keeps all volumes of this node from being copied, for an hour."""
+    """Otherwise a peer that lost power would block replication of all this node's volumes for an hour."""
     one, _ = await world.node("a"), await world.node("b")
     await one.volumes.create("data")
     options, start = [], aiohttp.ClientResponse.start
@@ -225,7 +225,7 @@ async def test_replication_connections_use_tcp_keepalive(
 async def test_primary_power_loss_during_transfer_does_not_lock_replica(
     world: ReplicationTestbed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its connection is gone without a packet that says so, and it is back for the next run."""
+    """The connection disappears without a FIN or RST, and the node is back for the next run."""
     one, two = await world.node("a"), await world.node("b")
     (Path((await one.volumes.create("data")).mountpoint) / "file").write_bytes(b"content")
     transports, start = [], aiohttp.ClientResponse.start
@@ -238,7 +238,7 @@ async def test_primary_power_loss_during_transfer_does_not_lock_replica(
         yield part.read_bytes()[:1]
         connection = transports[-1].get_extra_info("socket")
         await eventually(lambda: any(file.stat().st_size for file in two.volumes.replicas_dir.glob("data/run-*/1.new")))
-        # An acknowledgement that comes later would be answered by a reset.
+        # Wait for all ACKs, because a late one would trigger a reset.
         await eventually(lambda: fcntl.ioctl(connection.fileno(), termios.TIOCOUTQ, bytes(4)) == bytes(4))
         connection.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, 1)
         transports[-1].abort()
@@ -259,7 +259,7 @@ async def test_volume_reused_after_final_sync_is_set_aside(world: ReplicationTes
     await one.volumes.create("data")
     world.home("data", "a", "b")
     await one.copies.run_final_sync("data", "b")
-    await one.copies.ensure_ready(["data"])  # the move was given up, and a task has written since
+    await one.copies.ensure_ready(["data"])  # the move was aborted and a task started
     world.home("data", "b", "a")
     await eventually(lambda: one.copies.states()["data"].aside == ["data.before-2"])
 
@@ -280,7 +280,7 @@ async def test_only_changed_blocks_are_sent_after_index_loss_or_failover(
         await send(node, run, number, part)
 
     monkeypatch.setattr(delivery.ReplicaClient, "send_segment", count)
-    async with one.copies._locks["data"]:  # the run goes on for a moment after the copy is there
+    async with one.copies._locks["data"]:  # the run continues briefly after the replica exists
         shutil.rmtree(data.parent / "lists")
     with (data / "file").open("r+b") as file:
         file.seek(SEGMENT_SIZE)
@@ -292,7 +292,7 @@ async def test_only_changed_blocks_are_sent_after_index_loss_or_failover(
     world.home("data", "b", "a")
     await two.copies.ensure_ready(["data"])
     sent.clear()
-    await eventually(lambda: one.copies.states()["data"].number == 2)  # from what it had itself
+    await eventually(lambda: one.copies.states()["data"].number == 2)  # seeded from its old data
     assert (one.copies.states()["data"].aside, sum(sent) < 2 * BLOCK_SIZE) == (["data.before-2"], True)
     copy = one.volumes.replicas_dir / "data" / "data" / "file"
     assert copy.read_bytes() == (Path(two.volumes.get("data").mountpoint) / "file").read_bytes()

@@ -1,6 +1,6 @@
-"""kill -9 of the daemon at random moments of container operations: afterwards the API tells the truth and nothing has leaked.
+"""Kills the daemon at random points during container operations, then checks that the API matches the host and nothing leaked.
 
-SHOAL_TEST_CRASHES sets how often, SHOAL_TEST_SEED repeats a run.
+SHOAL_TEST_CRASHES sets the number of crashes, and SHOAL_TEST_SEED reproduces a run.
 """
 
 import json
@@ -22,7 +22,7 @@ from tests.harness.wait import until
 
 CRASHES = int(os.environ.get("SHOAL_TEST_CRASHES", "24"))
 SEED = int(os.environ.get("SHOAL_TEST_SEED", "0")) or random.SystemRandom().randrange(1, 10**9)
-MAX_CRASH_DELAY = 0.12  # seconds between an operation's begin and the crash: the slowest operation takes about as long
+MAX_CRASH_DELAY = 0.12  # seconds; about the duration of the slowest operation
 ID = re.compile(r"[0-9a-f]{64}")
 CREATE_BODY = {
     "Image": "busybox",
@@ -36,7 +36,7 @@ CREATE_BODY = {
 
 @pytest.fixture(scope="module")
 def fragile() -> Iterator[Daemon]:
-    """A daemon of its own: other tests want theirs alive."""
+    """Yield a dedicated daemon that tests can kill."""
     with daemon() as made:
         made.docker("load", "-i", str(busybox_archive()))
         yield made
@@ -62,7 +62,7 @@ def test_random_crashes_leak_nothing_and_api_matches_host(fragile: Daemon) -> No
 
 
 def test_containers_survive_daemon_crash_and_exits_are_recovered(fragile: Daemon) -> None:
-    """What ran keeps running; what ended while no daemon was there has its exit code, its log and its policy's answer."""
+    """Running containers keep running. Exits during the downtime keep their exit code and logs, and trigger the restart policy."""
     fragile.launch("stays", "sleep", "1000")
     ending = "until [ -e /go ]; do sleep 0.05; done; echo bye; exit 5"
     fragile.docker("run", "-d", "--name", "ends", "busybox", "sh", "-c", ending)
@@ -117,17 +117,17 @@ def _crash_during(fragile: Daemon, operation: str, delay: float) -> None:
     with socket.socket(socket.AF_UNIX) as client:
         client.connect(str(fragile.socket))
         client.sendall(f"{head}\r\n\r\n{body}".encode())
-        time.sleep(delay)  # the moment is what is random here
+        time.sleep(delay)  # crash at a random point
         fragile.kill()
 
 
 def _crash_during_recovery(fragile: Daemon, delay: float) -> None:
     fragile.start(wait=False)
-    time.sleep(delay)  # a start takes about a second
+    time.sleep(delay)  # startup takes about a second
     fragile.kill()
 
 
-# operation → (the states it starts from, its request)
+# operation → (initial container state, request)
 OPERATIONS = {
     "create": ("none", ("POST", "/containers/create")),
     "start": ("created", ("POST", "/containers/{id}/start")),
@@ -155,7 +155,7 @@ def _inspect(fragile: Daemon, name: str) -> dict[str, Any]:
 
 
 def _check_consistency(fragile: Daemon) -> None:
-    """Every trace on the machine belongs to a container that the API shows in a state that leaves such traces."""
+    """Check that the resources on the host match exactly the containers and states that the API reports."""
     try:
         until(lambda: _actual_resources(fragile) == _expected_resources(fragile), "machine and API agree")
     except AssertionError:
@@ -166,7 +166,7 @@ def _check_consistency(fragile: Daemon) -> None:
 
 
 def _expected_resources(fragile: Daemon) -> dict[str, set[str]]:
-    """What the API says there is."""
+    """Return the resources that should exist according to the API."""
     containers = fragile.ask("/containers/json", all="1")
     running = {c["Id"] for c in containers if c["State"] in ("running", "paused")}
     known = {c["Id"] for c in containers}
@@ -179,7 +179,7 @@ def _expected_resources(fragile: Daemon) -> dict[str, set[str]]:
 
 
 def _actual_resources(fragile: Daemon) -> dict[str, set[str]]:
-    """What the machine says there is."""
+    """Return the resources that exist on the host."""
     seen = fragile.snapshot()
     published = re.findall(r"tcp \. (\d+) : ", seen.nft)
     return {
@@ -210,7 +210,7 @@ def _differences(fragile: Daemon) -> str:
 
 @contextmanager
 def _annotate_failure(what: str) -> Iterator[None]:
-    """Name the try in its failure."""
+    """Add a note to any exception raised in the block."""
     try:
         yield
     except BaseException as error:

@@ -1,4 +1,4 @@
-"""The daemon's life: stops, crashes, restarts, its manager, other daemons beside it. No end of it touches a container."""
+"""Tests the daemon lifecycle: shutdown, crashes, restarts, its manager and coexisting daemons. Containers must survive all of them."""
 
 import os
 import signal
@@ -33,7 +33,7 @@ def shoald() -> Iterator[Daemon]:
 @pytest.fixture
 def node_with_former_cgroup() -> Iterator[Daemon]:
     with daemon(new=True, start=False) as made:
-        made.flags = ("--cgroup-parent", Settings(root=made.root).former_cgroup_root)  # as by the last release
+        made.flags = ("--cgroup-parent", Settings(root=made.root).former_cgroup_root)  # as in the previous release
         made.start()
         made.docker("load", "-i", str(busybox_archive()))
         yield made
@@ -41,7 +41,7 @@ def node_with_former_cgroup() -> Iterator[Daemon]:
 
 @pytest.fixture
 def node(shoald: Daemon) -> Iterator[Daemon]:
-    """The module's daemon, running again and without containers after each test."""
+    """Yield the module's daemon. After each test, restart it if needed and remove its containers."""
     yield shoald
     if shoald.process is None or shoald.process.poll() is not None:
         shoald.start()
@@ -54,7 +54,7 @@ def state(node: Daemon, name: str) -> dict[str, Any]:
 
 
 def start(node: Daemon, name: str, *options: str, command: tuple[str, ...] = SLEEP) -> int:
-    """`docker run -d`; the pid of its process."""
+    """Run `docker run -d` and return the container's PID."""
     node.docker("run", "-d", "--name", name, *options, "busybox", *command)
     return int(state(node, name)["Pid"])
 
@@ -78,7 +78,7 @@ def manager_pid(node: Daemon) -> int:
 
 @contextmanager
 def background_docker(node: Daemon, *arguments: str) -> Iterator[subprocess.Popen[str]]:
-    """A docker command that goes on, ended afterwards."""
+    """Run a long-lived Docker command and kill it after the block."""
     with subprocess.Popen(
         ["docker", "-H", node.url, *arguments], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     ) as process:
@@ -143,7 +143,7 @@ def test_sigterm_in_the_middle_of_requests_is_clean(node: Daemon) -> None:
     with (
         background_docker(node, "logs", "-f", "web") as logs,
         background_docker(node, "events") as events,
-        background_docker(node, "stats", "web"),  # Docker's client goes on asking after the stream's end
+        background_docker(node, "stats", "web"),  # the Docker CLI keeps polling after the stream ends
     ):
         assert logs.stdout is not None
         assert logs.stdout.readline() == "x\n"
@@ -163,7 +163,7 @@ def test_restarted_daemon_adopts_running_containers(node_with_former_cgroup: Dae
     node.kill()
     until(lambda: not is_alive(manager), "the manager ends with its daemon")
     assert is_alive(pid)
-    node.new = False  # how the next daemon starts does not matter
+    node.new = False  # the next daemon needs no fresh interpreter
     node.flags = ()
     node.start()
     assert [state(node, name)["Pid"] for name in ("ticker", "echo")] == [pid, echo]
@@ -219,14 +219,14 @@ def test_second_daemon_on_the_same_directories_is_refused(node: Daemon) -> None:
 
 
 def test_unprivileged_users_cannot_read_container_files(node: Daemon) -> None:
-    """Also below a root folder that was made when every user could pass it."""
+    """This also holds for a root directory that was created world-traversable."""
     start(node, "web", "-v", "data:/data", command=("sh", "-c", "echo x | tee /data/file /tmp/file; exec sleep 100000"))
     rootfs = node.root / "rootfs" / node.docker("ps", "-q", "--no-trunc").strip()
     files = [node.root / "volumes/data/_data/file", rootfs / "merged/tmp/file", rootfs / "upper/tmp/file"]
     until(lambda: all(file.exists() for file in files), "the container has written")
 
     def readable(files: Sequence[Path] = files) -> list[Path]:
-        """By a user who knows their names."""
+        """Return the files that an unprivileged user can read by path."""
         stranger = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
         script = 'for file; do [ -r "$file" ] && echo "$file"; done; true'
         return [Path(line) for line in run(*stranger, "sh", "-c", script, "sh", *map(str, files)).splitlines()]
@@ -246,7 +246,7 @@ def test_two_daemons_share_one_network_namespace(node: Daemon) -> None:
         return run(*node.inside("curl", "-sS", "-m", "3", f"http://127.0.0.1:{port}/"), check=False).strip()
 
     def serve(services: Services, port: int) -> None:
-        """A container behind `port`, a service behind the next one."""
+        """Publish a container on `port` and a service on `port + 1`."""
         start(services.daemon, "web", "-p", f"{port}:80", command=WEB)
         services.create("web", "--replicas", "2", "--publish", f"{port + 1}:80", command=WEB)
 
@@ -282,7 +282,7 @@ def empty_host() -> Iterator[Daemon]:
 
 
 def test_a_fresh_machine_needs_no_configuration(empty_host: Daemon) -> None:
-    """With empty /etc/shoal, /var/lib and /run of its own, and an environment that holds nothing but the PATH."""
+    """The daemon gets empty /var/lib and /run directories and an almost empty environment."""
     hide = "for d in /var/lib /run; do mount -t tmpfs tmpfs $d; done; exec env -i PATH=$PATH PYTHONPATH=$PWD "
     shell = f"{hide}{sys.executable} -m shoal daemon"
     command = empty_host.inside("unshare", "--mount", "--propagation", "private", "sh", "-c", shell)

@@ -1,4 +1,4 @@
-"""What a daemon cannot start with: one sentence and exit code 1. And the TCP socket, for clients with a certificate only."""
+"""Checks that startup failures give a one-line error and exit code 1, and that the TCP listener requires a client certificate."""
 
 import json
 import os
@@ -23,7 +23,7 @@ from tests.harness.wait import until
 
 @pytest.fixture(scope="module")
 def host() -> Iterator[Daemon]:
-    """A daemon's namespaces and folder, without the daemon."""
+    """Yield a daemon's namespaces and directory without starting it."""
     with daemon(start=False) as made:
         yield made
 
@@ -37,7 +37,7 @@ def launch(host: Daemon, *flags: str) -> subprocess.CompletedProcess[str]:
 
 
 def startup_error(host: Daemon, *flags: str) -> str:
-    """The sentence with which a daemon with these flags ends."""
+    """Start a daemon with flags that must fail, and return its error line."""
     done = launch(host, *flags)
     said = [line for line in done.stderr.splitlines() if not line.startswith("{")]
     assert (done.returncode, len(said)) == (1, 1), done.stderr

@@ -1,4 +1,4 @@
-"""`shoal dashboard` as its page uses it, before a real daemon."""
+"""Tests `shoal dashboard` against a real daemon, with the requests that its web page makes."""
 
 import asyncio
 import json
@@ -19,7 +19,7 @@ from tests.harness.services import Services
 from tests.harness.wait import until
 from worker.tunnel import usage
 
-# The page's files are built by Node.js, which a machine with these tests need not have.
+# Point the dashboard at stub assets, because building the real ones needs Node.js.
 LAUNCH_SCRIPT = (
     "import sys; from pathlib import Path; from common import dashboard; dashboard.FOLDER = Path(sys.argv.pop(1))\n"
 )
@@ -59,7 +59,7 @@ class DashboardClient:
 
 @asynccontextmanager
 async def open_dashboard(daemon: Daemon, folder: Path) -> AsyncIterator[DashboardClient]:
-    """Ctrl-C ends it without a word, whatever is open."""
+    """Start the dashboard and sign in. Afterward, check that Ctrl-C stops it silently, even with open connections."""
     process = await start(daemon, folder)
     assert process.stdout is not None
     try:
@@ -112,7 +112,7 @@ def unsampled_daemon() -> Iterator[Daemon]:
 
 
 async def test_streams_are_available_over_websockets(unsampled_daemon: Daemon, built: Path) -> None:
-    """A browser opens six connections of the other kind, for all tabs together."""
+    """Streams use WebSockets because a browser allows only six HTTP connections per host across all tabs."""
     shoald = unsampled_daemon
     container = shoald.docker("run", "-d", "--tty", "busybox", "echo", "hello").strip()
     shoald.docker("wait", container)
@@ -133,7 +133,7 @@ async def test_streams_are_available_over_websockets(unsampled_daemon: Daemon, b
 
 
 async def test_usage_stream_reports_task_cpu_and_memory(shoald: Daemon, services: Services, built: Path) -> None:
-    """Two pages see the same figures: the nodes are asked once for both."""
+    """Two clients get identical figures, because the nodes are queried once for both."""
     create = ("service", "create", "-d", "--stop-signal", "KILL", "--name", "busy", "busybox")
     shoald.docker(*create, "sh", "-c", "while sleep 0.05; do seq 10000 >/dev/null; done")
     until(lambda: "Running" in shoald.docker("service", "ps", "busy"), "the task runs")
@@ -184,7 +184,7 @@ async def test_compose_file_is_planned_and_deployed(shoald: Daemon, services: Se
         assert "compose.yaml, line 7: MISSING is not set, so it is empty (a $ itself is $$)" in plan["Notes"]
         await page.json("POST", "/shoal/v1/cluster/stacks/shop", made["deployment"])
         stack = await page.json("GET", "/shoal/v1/cluster/stacks/shop")
-        assert "@" in stack["Revisions"][-1]["By"]  # as `shoal up` has it
+        assert "@" in stack["Revisions"][-1]["By"]  # same format as `shoal up`
     assert shoald.shoal("stack", "rm", "shop").returncode == 0
 
 

@@ -1,4 +1,4 @@
-"""`shoald --dashboard`: the page on the API's port over TLS, before and after its user has logged in."""
+"""Tests `shoald --dashboard`, which serves the dashboard on the API's TLS port, before and after login."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -40,7 +40,7 @@ async def status_and_message(asked: Any) -> tuple[int, str]:
 
 
 async def test_anonymous_client_gets_only_the_dashboard_page(at: UserApi) -> None:
-    async with at.session(**CROSS_SITE_HEADERS) as browser:  # by a link on another site
+    async with at.session(**CROSS_SITE_HEADERS) as browser:  # as when following a link from another site
         async with browser.get("/dashboard") as answer:
             assert (str(answer.url.path), await answer.text()) == ("/dashboard/", "<title>Shoal</title>")
             assert answer.headers["X-Frame-Options"] == "DENY"
@@ -58,7 +58,7 @@ async def test_anonymous_client_gets_only_the_dashboard_page(at: UserApi) -> Non
 
 
 async def test_cookies_do_not_authenticate_and_are_cleared(at: UserApi) -> None:
-    """Its cookies go to all ports of the host, and those of earlier releases have tokens."""
+    """Browsers send cookies to every port of a host, and cookies set by earlier releases contain tokens."""
     token = await at.token("alice", "admin")
     async with at.session(Cookie=f"shoal_token={token}; other=1") as browser:
         for asked in (browser.get("/info"), browser.post("/info", headers={"X-Shoal-Dashboard": "1"})):

@@ -1,4 +1,4 @@
-"""examples/database on a cluster that loses each of its nodes in turn, and one of them for good, while somebody writes all the time."""
+"""Tests examples/database under continuous writes while each node fails in turn and one node is replaced."""
 
 import base64
 import json
@@ -17,10 +17,10 @@ from tests.harness.images import archive, busybox_layer, layer
 from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers
 
 PORT = 2379
-TIMEOUT = 300  # seconds, on a machine with too much work
+TIMEOUT = 300  # seconds; allows for an overloaded machine
 PUBLISH_PORT_YAML = f"services: {{db: {{ports: ['{PORT}:{PORT}']}}}}\n"
 FAST_FAILOVER_YAML = "volumes: {data: {x-shoal: {after: 15s}}}\n"
-# Writes one number after the other, by another host after each failure, and notes those that were acknowledged.
+# Writes consecutive numbers, switches hosts after each failure, and records the acknowledged numbers.
 WRITER_SCRIPT = """
 import base64, http.client, json, sys, time, urllib.request
 port, noted, *hosts = sys.argv[1:]
@@ -47,7 +47,7 @@ def made() -> Iterator[ClusterLab]:
 
 
 def debian_archive() -> bytes:
-    """As much of Debian as the members need, with etcd: an archive of the image that the example builds on."""
+    """Return a minimal stand-in for the example's Debian base image, with etcd, as an image archive."""
     files: dict[str, bytes | str | None] = dict.fromkeys(("lib", "lib64", "usr", "usr/bin"))
     for program in map(shutil.which, ("etcd", "etcdctl", "getent")):
         assert program is not None
@@ -58,7 +58,7 @@ def debian_archive() -> bytes:
 
 
 def healthy_members(made: ClusterLab) -> dict[str, Host]:
-    """Hosts by the names of the members that run on them and are healthy."""
+    """Return the host of each healthy database member, keyed by slot."""
     wish = {"label": ["com.docker.swarm.service.name=shop_db"], "health": ["healthy"]}
     found = {}
     for host in made.hosts:
@@ -68,7 +68,7 @@ def healthy_members(made: ClusterLab) -> dict[str, Host]:
 
 
 def wait_for_all_members(made: ClusterLab) -> dict[str, Host]:
-    """The same, once all three are healthy at a time."""
+    """Wait until all three members are healthy at the same time, and return their hosts."""
     found: dict[str, Host] = {}
 
     def are_all_healthy() -> bool:
@@ -82,7 +82,7 @@ def wait_for_all_members(made: ClusterLab) -> dict[str, Host]:
 
 @contextmanager
 def background_writer(made: ClusterLab, noted: Path) -> Iterator[Callable[[], set[int]]]:
-    """Gives the numbers that were acknowledged so far."""
+    """Run a background writer, and yield a function that returns the numbers acknowledged so far."""
     enter = ["nsenter", f"--target={made.rack.require_init().pid}", "--net", "--"]
     hosts = [host.ip for host in made.hosts]
     noted.touch()
@@ -151,5 +151,5 @@ def test_a_database_survives_the_loss_of_each_node(made: ClusterLab, tmp_path: P
         assert service_containers(homes[lost], "shop_db") == []
         until_written()
         written = acknowledged()
-    for host in now.values():  # one that has lost its leader a moment ago may refuse to answer
+    for host in now.values():  # a member that just lost its leader may refuse requests
         until(lambda host=host: written <= stored_numbers(made, host), f"{host.name} has all of it", timeout=TIMEOUT)  # type: ignore[misc]

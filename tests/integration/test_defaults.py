@@ -1,4 +1,4 @@
-"""Settings that decide what containers get that do not ask, and what Docker's client offers."""
+"""Tests the daemon settings that provide container defaults and enable experimental features."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""Encrypted networks over a lab of hosts: containers reach each other, and nothing of it is to be seen on the wire."""
+"""Tests encrypted overlay networks across lab hosts: containers communicate, and no plaintext appears on the wire."""
 
 import json
 import os
@@ -17,8 +17,8 @@ from tests.harness.sniff import FrameCounts, capture_frames
 from tests.integration.test_overlay import container_address, fetch, fetch_each, network, service
 
 DEVICE, KEY_FILE = "wg-shoal", "/run/shoal/network/wireguard.json"
-PLAINTEXT = f"secret-{os.urandom(8).hex()}"  # what every task answers
-# Sends a frame of nobody's to the VXLAN port, as a node of the network would without encryption.
+PLAINTEXT = f"secret-{os.urandom(8).hex()}"  # the response body of every task
+# Sends a forged plaintext frame to the VXLAN port, as a node on an unencrypted network would.
 FORGE_FRAME_SCRIPT = f"""
 import socket, sys
 number, host = sys.argv[1:]
@@ -58,13 +58,13 @@ def nothing_is_left(lab: ClusterLab) -> Iterator[None]:
 
 
 def wireguard_leftovers(host: Host) -> str:
-    """Of encrypted networks."""
+    """Return the devices, processes and rules of encrypted networks that exist on the host."""
     look = f"ip -o link show {DEVICE} 2>/dev/null; pgrep -a wireguard-go; ls /run/wireguard 2>/dev/null; nft list tables | grep _wg"
     return host.run("sh", "-c", f"{look}; true").strip()
 
 
 def fetch_all_pairs(lab: ClusterLab) -> list[str]:
-    """Every task asks every one, by address; what they answered."""
+    """Request every task from every task by address, and return the responses."""
     there = [(host, c) for host in lab.hosts for c in service_containers(host, "web")]
     at = [container_address(host, c, "secret") for host, c in there]
     return [answer for host, c in there for answer in fetch_each(host, c, *at)]
@@ -88,7 +88,7 @@ def run_doctor(lab: ClusterLab) -> str:
 
 @contextmanager
 def encrypted_service(lab: ClusterLab) -> Iterator[None]:
-    """The encrypted network, with a task on each host that answers."""
+    """Create the encrypted network with a responding task on each host."""
     with network(lab, "secret", "--opt", "encrypted"), service(lab, "web", 3, *GLOBAL_FLAGS, "--network", "secret"):
         lab.cluster.until(lambda: fetch_all_pairs(lab) == [PLAINTEXT] * 9, "each reaches each")
         yield
@@ -110,7 +110,7 @@ def test_no_plaintext_appears_on_the_wire(lab: ClusterLab) -> None:
 
 
 def test_stream_arrives_intact_and_bypasses_conntrack(lab: ClusterLab) -> None:
-    """Packets that follow each other closely become one on their way in, and that has to lose nothing."""
+    """Back-to-back packets are coalesced on receipt, which must not lose data."""
     one, two = lab.workers
     for host in (one, two):  # another test removes the rules that turn off tracking
         host.run("conntrack", "-F", "-f", "ipv6")
@@ -172,7 +172,7 @@ def private_key(host: Host) -> str:
 
 
 def longest_stall(moved: list[int]) -> int:
-    """The longest run of intervals in which nothing moved."""
+    """Return the length of the longest run of intervals in which no bytes were transferred."""
     return max(map(len, "".join("x" if count else " " for count in moved).split("x")))
 
 
@@ -215,7 +215,7 @@ def test_recovers_from_kills_without_leaking_plaintext(lab: ClusterLab) -> None:
 
 
 def fetch_from_host(lab: ClusterLab, host: Host) -> list[str]:
-    """What one host's task hears from those of the others; the daemons need not live. Nothing where there is no answer in time."""
+    """Request the other hosts' tasks from this host's task, without using this host's daemon. A timeout yields an empty string."""
     pid = host.run("sh", "-c", "pgrep httpd || pgrep -f 'httpd -f'").split()[0]
     others = [
         container_address(other, service_containers(other, "web")[0], "secret")
@@ -234,7 +234,7 @@ def test_plaintext_vxlan_frames_are_dropped(lab: ClusterLab) -> None:
         number = one.run("sh", "-c", "ip -d link show type vxlan | grep -o 'vxlan id [0-9]*'").split()[2]
         tunnel = one.run("sh", "-c", "ip -o link show type vxlan | grep -o 'vx-[0-9a-z]*'").strip()
         address = one.run("sh", "-c", "ip -6 -o addr show eth0 scope global | grep -o 'fd[0-9a-f:]*' | head -1").strip()
-        two.run("nft", "delete", "table", "inet", "shoal_wg")  # or it would not even get out
+        two.run("nft", "delete", "table", "inet", "shoal_wg")  # otherwise the frame would not leave the sender
         with capture_frames(one, PLAINTEXT, tunnel) as refused:
             two.run("python3", "-c", FORGE_FRAME_SCRIPT, number, address)
         one.run("nft", "delete", "table", "inet", "shoal_wg")

@@ -1,4 +1,4 @@
-"""Layers as images show what extraction makes, whatever the archive holds, and refuse what it refuses."""
+"""Tests that an EROFS layer image matches the extracted layer for any archive, and that both reject the same archives."""
 
 import os
 import shutil
@@ -68,7 +68,10 @@ def build_tar(members: list[tuple[TarEntry, bytes]]) -> bytes:
 
 
 def describe_tree(root: Path) -> dict[str, Any]:
-    """Everything below `root` that a container could tell; times aside of what the archive itself may not name: folders, whiteouts."""
+    """Return the metadata and content under `root` that a container can observe.
+
+    Times and sizes of directories and whiteouts are omitted, because the archive may only imply those entries.
+    """
     found = {}
     below = (Path(folder, name) for folder, *names in os.walk(root) for name in chain(*names))
     for path in [root, *sorted(below)]:
@@ -96,7 +99,7 @@ def place() -> Iterator[Path]:
 
 @contextmanager
 def extract_and_mount(place: Path, archive: bytes) -> Iterator[tuple[Path | None, Path | None]]:
-    """The archive extracted, and its image mounted; None for what refuses it."""
+    """Yield the extracted directory and the mounted image of `archive`. Each is None if that method rejects the archive."""
     work = Path(tempfile.mkdtemp(dir=place))
     extracted, image, point = work / "files", work / "image", work / "mounted"
     point.mkdir()

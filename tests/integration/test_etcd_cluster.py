@@ -1,4 +1,4 @@
-"""A cluster of several daemons whose state moves into etcd, lives there through bad days, and moves back."""
+"""Tests migrating the state of a multi-node cluster to etcd, operating through failures, and migrating back."""
 
 from collections.abc import Iterator
 
@@ -21,10 +21,10 @@ def cluster() -> Iterator[DaemonCluster]:
 
 
 def current_store(one: Daemon) -> str:
-    """Which store the daemon's manager serves from."""
+    """Return the store that the daemon's manager uses, or "" if it does not respond."""
     try:
         return str(one.ask(STORE_PATH).get("store", ""))
-    except (OSError, AssertionError):  # it is away, or starts
+    except (OSError, AssertionError):  # the daemon is down or starting
         return ""
 
 
@@ -44,7 +44,7 @@ def container_ids(cluster: DaemonCluster) -> set[str]:
 
 
 def kill_leaders(cluster: DaemonCluster, services: Services, server: EtcdCluster) -> None:
-    """etcd's leader dies, then ours, then a manager starts again with nothing but its identity."""
+    """Kill etcd's leader, then kill and restart the leading manager, which has only its identity on disk."""
     server.leader.kill()
     cluster[2].docker("service", "scale", "--detach", "web=5")
     services.until_running("web", 5)
@@ -60,7 +60,7 @@ def kill_leaders(cluster: DaemonCluster, services: Services, server: EtcdCluster
 
 
 def promote_and_demote(cluster: DaemonCluster) -> None:
-    """The worker becomes a manager, which has to find the state where its settings do not say, and a worker again."""
+    """Promote the worker and demote it again. As a manager it must find the store, which its settings do not name."""
     id, store = cluster.node_id(cluster[3]), current_store(cluster[0])
     cluster[0].docker("node", "promote", id)
     cluster.until_nodes(cluster[0], 4, managers=4)

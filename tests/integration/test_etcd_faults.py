@@ -1,4 +1,4 @@
-"""The log over three members of etcd, on bad days: nothing acknowledged is lost, nothing counts twice, no two lead."""
+"""Tests the log on a three-member etcd under faults: no lost acknowledged writes, no duplicates and at most one leader."""
 
 import asyncio
 import signal
@@ -38,7 +38,7 @@ def whole(cluster: EtcdCluster) -> Iterator[None]:
 async def open_replicas(
     cluster: EtcdCluster, folder: Path, count: int = 3, **options: float
 ) -> AsyncIterator[list[Replica]]:
-    """Each begins with another member of etcd."""
+    """Open `count` log replicas, each of which connects to a different etcd member first."""
     async with AsyncExitStack() as stack:
         opened = []
         for n in range(count):
@@ -50,7 +50,7 @@ async def open_replicas(
 
 
 class WriteLoad:
-    """Writers on every replica that never write anything twice, and remember what was acknowledged."""
+    """Writes unique entries through every replica and records those that were acknowledged."""
 
     def __init__(self, opened: list[Replica]) -> None:
         self._opened = opened
@@ -66,7 +66,7 @@ class WriteLoad:
                 self.acknowledged.add(data)
 
     async def during(self, fault: Callable[[], None]) -> None:
-        """Let writers run before, during and after `fault`; they have to get through after it."""
+        """Run the writers before, during and after `fault`. They must make progress afterwards."""
         async with background_tasks(*(self.write(log) for log, _ in self._opened for _ in range(4))):
             await self.goes_on()
             await asyncio.to_thread(fault)
@@ -107,7 +107,7 @@ async def test_compaction_and_defragmentation_under_load(cluster: EtcdCluster, t
 
 
 async def test_client_fails_over_from_a_hung_etcd_member(cluster: EtcdCluster, tmp_path: Path) -> None:
-    """The one that replica 0 watches and asks, stopped in mid-air: connections to it stay open and silent."""
+    """Pause the member that replica 0 uses, so that its connections stay open but silent."""
     frozen = cluster.members[0]
     async with open_replicas(cluster, tmp_path) as opened:
         load = WriteLoad(opened)
@@ -153,7 +153,7 @@ async def test_log_recovers_after_full_etcd_outage(cluster: EtcdCluster, tmp_pat
 
 
 def candidate_key_range(election: Election) -> tuple[bytes, bytes]:
-    """The range of their keys."""
+    """Return the key range that holds the election's candidates."""
     return election._keys.election, prefix_end(election._keys.election)
 
 
@@ -216,7 +216,7 @@ async def test_paused_leader_cannot_write_after_resuming(cluster: EtcdCluster, t
 
 
 def _read_until_rejected(process: subprocess.Popen[bytes]) -> list[bytes]:
-    """What the process told as written, until it told that it was refused."""
+    """Return the entries that the process reported as written before its first rejected write."""
     assert process.stdout is not None
     lines = iter(process.stdout.readline, b"refused\n")
     return [line.strip() for line in lines if line.startswith(b"paused")]
@@ -224,7 +224,7 @@ def _read_until_rejected(process: subprocess.Popen[bytes]) -> list[bytes]:
 
 @pytest.mark.parametrize("victim", [0, 1])
 async def test_a_frozen_replica_catches_up(cluster: EtcdCluster, tmp_path: Path, victim: int) -> None:
-    """Snapshots and etcd's compaction pass it by; as leader (0) or not (1)."""
+    """The frozen replica misses snapshots and an etcd compaction, as the leader (0) or as a follower (1)."""
     command = [sys.executable, "-c", READER_SCRIPT, str(tmp_path), *cluster.urls]
     async with AsyncExitStack() as stack:
         process: subprocess.Popen[str] | None = None

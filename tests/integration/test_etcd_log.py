@@ -1,4 +1,4 @@
-"""The log in etcd with several replicas, against a real member: what the conformance suite, with one, cannot show."""
+"""Tests the etcd log with several replicas against a real etcd member. The conformance suite covers only a single replica."""
 
 import asyncio
 import time
@@ -23,9 +23,7 @@ from tests.harness.etcd import EtcdCluster, etcd
 from tests.harness.logs import Recorder, etcd_log
 from tests.harness.wait import eventually, until
 
-LONG_LEASE_TTL = (
-    60  # seconds for which a leader leads on in silence: one on a busy machine takes its snapshots all the same
-)
+LONG_LEASE_TTL = 60  # seconds; long enough that a leader on a busy machine keeps its lease and takes snapshots
 LARGE_ENTRY_TIMEOUT = 120  # seconds; on a busy machine, entries of several MiB take longer than the default allows
 
 
@@ -100,7 +98,7 @@ async def test_single_leader_hands_over_immediately_on_resign(server: EtcdCluste
 
 
 async def test_follower_takes_over_when_leader_port_is_closed(server: EtcdCluster, prefix: str) -> None:
-    """Long before its lease ends, which here is kept alive for ever."""
+    """The takeover does not wait for the lease, which this test keeps alive indefinitely."""
     reached = asyncio.Event()
 
     async def accept_connection(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -148,7 +146,7 @@ async def test_leader_writes_are_rejected_after_its_election_key_is_deleted(
             await log.propose(b"after", leading=True)
         async with asyncio.timeout(10):
             await log.wait_for_leadership(False)
-            await log.wait_for_leadership(True)  # it stood anew
+            await log.wait_for_leadership(True)  # it ran for election again
         await log.propose(b"again", leading=True)
         assert machine.data == [b"before", b"again"]
 
@@ -171,7 +169,7 @@ async def test_managers_register_themselves_and_only_the_leader_removes_them(ser
                 await other.remove("c")
             await log.remove("c")
             await eventually(lambda: [m.id for m in log.members()] == ["a", "b"])
-            await third.barrier()  # it may read on, until it is told to go
+            await third.barrier()  # it can keep reading until it is stopped
             with pytest.raises(Unavailable, match="not the leader any more"):
                 await log.remove("a")
             async with asyncio.timeout(30):
@@ -254,7 +252,7 @@ async def test_snapshots_delete_the_entries_they_cover(server: EtcdCluster, pref
 async def test_a_large_state_is_read_in_pages(
     server: EtcdCluster, prefix: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also where the gateway carries 4 MiB at most, as those of some releases do."""
+    """Some etcd releases limit gateway responses to 4 MiB, which this test simulates."""
     large = b"x" * (3 << 20)
     options = {"ttl": LONG_LEASE_TTL, "patience": LARGE_ENTRY_TIMEOUT, "snapshot_every": 6}
     async with open_replicas(server, prefix, "a", **options) as [(log, machine)]:
@@ -284,7 +282,7 @@ async def test_a_large_state_is_read_in_pages(
 async def test_resent_transaction_is_applied_once(
     server: EtcdCluster, prefix: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The connection breaks after etcd took the request: it is sent again, also long after."""
+    """Simulate a connection that breaks after etcd accepted the request, which is resent immediately and again much later."""
     async with open_replicas(server, prefix, "a", "b", ttl=LONG_LEASE_TTL, snapshot_every=7) as (
         (log, machine),
         (other, _),
@@ -328,7 +326,7 @@ async def test_clusters_with_different_prefixes_are_isolated(server: EtcdCluster
 async def test_compacted_watch_resumes_without_a_gap(
     server: EtcdCluster, prefix: str, client: EtcdClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A replica sleeps; the others write, snapshot, and etcd forgets its history: with entries left, and with none."""
+    """Pause a replica while another writes and etcd compacts, once with the missed entries retained and once with only a snapshot."""
     async with open_replicas(server, prefix, "a", "b", ttl=LONG_LEASE_TTL, snapshot_every=20) as (
         (log, machine),
         (sleeper, slow),

@@ -1,4 +1,4 @@
-"""A whole manager over etcd: it starts again with an empty disk, and no secret lies in etcd in the clear."""
+"""Tests a complete manager on etcd: it restarts with an empty disk, and etcd holds no plaintext secrets."""
 
 import asyncio
 from collections.abc import Callable
@@ -33,7 +33,7 @@ async def test_state_persists_in_etcd_without_plaintext_secrets(tmp_path: Path) 
 
 
 async def test_sharing_an_etcd_prefix_does_not_join_the_cluster(tmp_path: Path) -> None:
-    """It stays a cluster of its own until it joins that one."""
+    """The second manager remains a separate cluster until it joins."""
     with etcd() as server:
         store = {"store": "etcd://" + server.urls[0].removeprefix("http://")}
         ours, other = tmp_path / "ours", tmp_path / "other"

@@ -1,4 +1,4 @@
-"""Certificates by an external CA that speaks cfssl's protocol, over TLS on loopback."""
+"""Tests issuing certificates through an external CA that speaks the cfssl protocol, over TLS on loopback."""
 
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime, timedelta
@@ -98,7 +98,7 @@ async def test_root_rotates_to_external_ca_and_back(server: FakeCfssl) -> None:
         back = apply_cluster_spec(over, again, one.context.vault)
         assert back.root_rotation is not None
         assert back.root_rotation.root.sealed_key
-        assert not back.root_rotation.root.cross_signed  # nobody here has the present root's key
+        assert not back.root_rotation.root.cross_signed  # the cluster does not have the current root's key
         assert finish_rotation(back).spec.ca_config.external_cas == []
 
 

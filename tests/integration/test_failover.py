@@ -1,4 +1,4 @@
-"""What a cluster gets over: lost and frozen managers, lost and lonely workers, broken links and full disks. Nothing restarts in vain."""
+"""Tests recovery from killed or frozen managers, lost or partitioned workers, and full disks, without needless task restarts."""
 
 import subprocess
 import time
@@ -14,7 +14,7 @@ from tests.harness.services import SLEEP
 from tests.harness.wait import until
 
 REPLICAS = 7
-HEARTBEAT_GRACE = 5.0  # seconds of silence after which a node is down
+HEARTBEAT_GRACE = 5.0  # seconds without a heartbeat before a node is marked down
 CREATE = ("service", "create", "--detach", "--no-resolve-image", "--stop-signal", "KILL", "--restart-delay", "0s")
 
 Tasks = dict[str, str]  # id → host
@@ -30,7 +30,7 @@ def cluster() -> Iterator[ClusterLab]:
 
 @pytest.fixture(autouse=True)
 def whole(cluster: ClusterLab) -> Iterator[None]:
-    """Every test finds all well, and leaves it so: each host runs the tasks that the managers think, and no others."""
+    """Restore the cluster after each test, until every host runs exactly the tasks assigned to it."""
     yield
     cluster.heal()
     for host in cluster.hosts:
@@ -73,7 +73,7 @@ def host_names(hosts: list[Host]) -> str:
 
 
 def try_create_service(manager: Host, name: str) -> str:
-    """Ask once for a service of no replicas: "" for done, or why not. What was not sure to fail may be there."""
+    """Try once to create a service with no replicas. Return "" on success, or the error; the service may exist despite an error."""
     try:
         manager.docker(*CREATE, "--name", name, "--replicas", "0", "busybox", *SLEEP, timeout=15)
     except LabError as error:
@@ -191,7 +191,7 @@ def test_a_leader_that_cannot_reach_the_others_is_replaced(cluster: ClusterLab, 
 
 @pytest.fixture
 def patient(cluster: ClusterLab) -> Iterator[None]:
-    """Nodes may be silent for as long as a daemon's start takes on a busy machine."""
+    """Raise the heartbeat period, so that a daemon can restart on a busy machine without its node being marked down."""
     update = ("swarm", "update", "--dispatcher-heartbeat")
     cluster.cluster.ask(*update, "60s")
     yield

@@ -1,4 +1,4 @@
-"""A cluster deploys what a git repository says, whichever manager leads."""
+"""Tests GitOps sync: the cluster deploys a stack from a git repository, regardless of which manager leads."""
 
 import subprocess
 import sys
@@ -41,7 +41,7 @@ def cluster(shared_cluster: DaemonCluster) -> DaemonCluster:
 
 @pytest.fixture
 def repository(cluster: DaemonCluster, tmp_path: Path) -> Iterator[tuple[GitRepository, str]]:
-    """With its address."""
+    """Serve a git repository over HTTP, and yield it with its URL."""
     made, port = GitRepository(tmp_path / "repository"), str(free_port())
     command = ("-m", "http.server", "-b", "127.0.0.1", "-d", str(made.folder / ".git"), port)
     with subprocess.Popen(cluster[0].inside(sys.executable, *command), stderr=subprocess.DEVNULL) as server:
@@ -54,7 +54,7 @@ def repository(cluster: DaemonCluster, tmp_path: Path) -> Iterator[tuple[GitRepo
 
 
 def revision_notes(daemon: Daemon) -> list[str]:
-    """The stack's history, which is empty before the first commit and while nobody leads."""
+    """Return the notes of the stack's revisions, newest first. The list is empty before the first commit and while there is no leader."""
     if daemon.refusal(STACK_PATH):
         return []
     return [revision["Note"] for revision in reversed(daemon.ask(STACK_PATH)["Revisions"])]

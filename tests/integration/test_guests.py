@@ -1,4 +1,4 @@
-"""Users' containers on overlay networks of the cluster, by the docker command line."""
+"""Tests standalone containers attached to the cluster's overlay networks, using the Docker CLI."""
 
 import json
 from collections.abc import Iterator

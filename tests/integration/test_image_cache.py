@@ -1,4 +1,4 @@
-"""Cached blobs: kept although nobody names them, the ones used last, as far as there is room; told of, and taken by a prune."""
+"""Tests the cache of unreferenced blobs: LRU eviction, size limits, disk usage reporting and pruning."""
 
 import hashlib
 import os
@@ -26,7 +26,7 @@ async def open_store(tmp: Path, limit: int) -> AsyncIterator[LocalImages]:
 
 
 async def put_blob(images: LocalImages, used: float, *, cached: bool = True, size: int = MEGABYTE) -> str:
-    """A blob of this size that nobody names, used last at this time."""
+    """Store an unreferenced blob of `size` bytes that was last used at time `used`, and return its digest."""
     with images.components.pins.pin_scope() as hold:
         digest = await images.components.blobs.put(hold, os.urandom(size))
     if cached:

@@ -1,4 +1,4 @@
-"""The image store with real overlay mounts: layers, containers' roots, commits, garbage and crashes."""
+"""Tests the image store with real overlay mounts: layers, container root file systems, commits, garbage collection and crashes."""
 
 import asyncio
 import io
@@ -326,7 +326,7 @@ async def test_sparse_files_keep_their_holes(store: LocalImages, tmp_path: Path,
 
 
 async def test_committed_sparse_files_use_no_space_for_holes(store: LocalImages) -> None:
-    """As in /var/log/lastlog, which is as long as the highest user id says."""
+    """An example is /var/log/lastlog, a sparse file whose length depends on the highest user ID."""
     await load(store, archive([BASE], ["app"]))
     root = await make_root(store, "c", "app")
     for name, at in (("lastlog", 64 << 20), ("other", 3 << 20)):

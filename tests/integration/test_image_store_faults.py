@@ -1,4 +1,4 @@
-"""Bad days of the image store: a full disk, and kill -9 at any moment."""
+"""Tests the image store under faults: a full disk, and SIGKILL at random moments."""
 
 import os
 import random
@@ -27,7 +27,7 @@ _TMPFS = Path("/dev/shm")
 
 @pytest.fixture
 def small_disk() -> Iterator[Path]:
-    """An ext4 of 24 MiB."""
+    """Mount a 24 MiB ext4 file system."""
     folder = Path(tempfile.mkdtemp(prefix="shoal-disk-", dir=_TMPFS))
     image, place = folder / "disk", folder / "mounted"
     place.mkdir()
@@ -70,7 +70,7 @@ async def test_full_disk_fails_cleanly_and_store_recovers(small_disk: Path) -> N
 
 @pytest.mark.slow
 async def test_store_is_consistent_after_kills_at_random_moments() -> None:
-    """Whatever was under way, the next start finds whole images only, and nothing that nobody names."""
+    """After any interrupted operation, a restart finds only complete images and no unreferenced data."""
     dice = random.Random(SEED)
     root = Path(tempfile.mkdtemp(prefix="shoal-kill-", dir=_TMPFS))
     try:

@@ -1,4 +1,4 @@
-"""Images through the Engine API: the docker command line and docker-py against a real daemon."""
+"""Tests the image endpoints of the Engine API with the Docker CLI and docker-py against a real daemon."""
 
 import hashlib
 import json
@@ -43,7 +43,7 @@ def test_load_reports_loaded_images(shoald: Daemon, tmp_path: Path) -> None:
 
 
 def test_load_sends_headers_only_after_the_image_exists(shoald: Daemon) -> None:
-    """Some clients read the head alone, and then use the image."""
+    """Some clients read only the response headers before they use the image."""
     data = layer({"far": b"x" * 5000})
     sent = archive([layer({f"{n}": b"" for n in range(5000)}), data], ["far:1"])
     with socket.socket(socket.AF_UNIX) as client:
@@ -163,7 +163,7 @@ def test_interrupted_upload_leaves_nothing_behind(shoald: Daemon, path: str) -> 
 
 
 def file_helper_processes(shoald: Daemon) -> list[str]:
-    """The processes that the daemon has work on files at present."""
+    """Return the command lines of the daemon's running file helper processes."""
     lines = run("ps", "-ww", "-eo", "args").splitlines()
     return [line for line in lines if "worker.images.child" in line and str(shoald.root) in line]
 

@@ -1,4 +1,4 @@
-"""Published ports over a lab of hosts: who the client is to the task, whatever node it asks."""
+"""Tests published ports across lab hosts, including the client address that a task sees through each node."""
 
 import json
 import struct
@@ -45,7 +45,7 @@ def outside_address(lab: ClusterLab, host: Host, *, version: int = 4) -> str:
 
 
 def query_from_outside(lab: ClusterLab, kind: str, address: str, port: int) -> list[str]:
-    """What a client outside of all hosts is told: name, address, port."""
+    """Connect from outside the hosts, and return the task's name and the client address and port that it saw."""
     found: list[list[str]] = []
     lab.cluster.until(
         lambda: found.append(lab.outside(*greeter_client_command(kind, address, port)).split()) or True,
@@ -106,7 +106,7 @@ with raw_socket() as sock:
 
 
 def test_sctp_from_another_node(lab: ClusterLab) -> None:
-    """By packets made by hand, as kernels need not let programs speak it."""
+    """Packets are built by hand, because not every kernel provides SCTP sockets."""
     _, one, two = lab.hosts
     speak = ["env", f"PYTHONPATH={REPO}", sys.executable, "-c", _SCTP_HANDSHAKE_SCRIPT]
     with running_service(lab, "web", 1, "--publish", "3868:38412/sctp", "--constraint", f"node.hostname=={two.name}"):
@@ -120,7 +120,7 @@ def test_sctp_from_another_node(lab: ClusterLab) -> None:
 
 
 def test_unroutable_clients_are_masqueraded_as_their_host(lab: ClusterLab) -> None:
-    """Hosts by their loopback, and containers, which have addresses that only their hosts know."""
+    """This applies to loopback clients and to containers, whose addresses are routable only on their own host."""
     manager, one, two = lab.hosts
     flags = ("--publish", "8081:80", "--network", "app", "--mode", "global")
     with running_service(lab, "web", 3, *flags), greeters(lab.hosts, "web") as names:
@@ -132,7 +132,7 @@ def test_unroutable_clients_are_masqueraded_as_their_host(lab: ClusterLab) -> No
                 host.run(*greeter_client_command("tcp", (one if host is two else two).ip, 8081)).split()[1] == host.ip
             )
         [task] = service_containers(manager, "web")
-        for port in (manager, one):  # to itself, too
+        for port in (manager, one):  # including the task's own host
             found = {
                 manager.run(*in_container_netns(manager, task, *greeter_client_command("tcp", port.ip, 8081))).split()[
                     0
@@ -153,7 +153,7 @@ def test_unroutable_clients_are_masqueraded_as_their_host(lab: ClusterLab) -> No
 
 
 def query_health_port(lab: ClusterLab, host: Host, port: int) -> tuple[int, int]:
-    """(status, number of tasks) as a load balancer is told."""
+    """Return the HTTP status and local task count that the health port reports to a load balancer."""
     said = lab.outside("curl", "-s", "-w", "\\n%{http_code}", f"http://{host.ip}:{port}/").splitlines()
     return int(said[-1]), json.loads(said[0])["localEndpoints"]
 
@@ -214,7 +214,7 @@ with socket.create_connection((sys.argv[1], int(sys.argv[2])), timeout=5) as cli
 
 
 def query_proxy_header(lab: ClusterLab, host: Host, port: int, *, version: int = 4) -> tuple[int, str, bytes]:
-    """Of a connection from outside: its own port, the name of the task, the header that the task got."""
+    """Connect from outside, and return the client's port, the task's name and the PROXY header that the task received."""
     address = host.ip if version == 4 else host.ip6
     own, greeting, header = lab.outside(*PYTHON, _PROXY_CLIENT_SCRIPT, address, str(port)).splitlines()
     return int(own), greeting.split()[0], bytes.fromhex(header)
@@ -282,7 +282,7 @@ with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
 
 
 def test_every_node_serves_web_routes(lab: ClusterLab) -> None:
-    """By IPv4 and IPv6, to the tasks on all nodes in turn."""
+    """Requests over IPv4 and IPv6 are balanced across the tasks on all nodes."""
     words = ("service", "create", "--detach", "--no-resolve-image", "--name", "shop", "--replicas", "2")
     lab.cluster.ask(*words, "--label", "shoal.web=shop.example.com:80", "--stop-signal", "KILL", "busybox", *WEB)
     try:

@@ -1,4 +1,4 @@
-"""HostConfig.Init: an init that reaps orphans, passes signals on and gives the command's exit code back."""
+"""Tests HostConfig.Init: the init process reaps orphans, forwards signals and returns the command's exit code."""
 
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
@@ -7,7 +7,10 @@ SPAWN_ORPHANS_SCRIPT = "for i in 1 2 3; do (sleep 0.3 &) ; done; exec sleep 1000
 
 
 def process_states(shoald: Daemon, name: str) -> list[str]:
-    """The states of all sleeping processes: S sleeps, Z is dead and waits to be reaped (a control group lists no dead)."""
+    """Return the sorted process states in the container: S is sleeping, Z is a zombie.
+
+    Uses `ps`, because a cgroup does not list zombies.
+    """
     return sorted(
         line.split()[0][0] for line in shoald.docker("exec", name, "ps", "-o", "stat,comm").splitlines()[1:-1]
     )

@@ -1,4 +1,4 @@
-"""What containers cannot do to one another, tried with raw sockets from inside."""
+"""Tests network isolation between containers by sending raw frames from inside them."""
 
 import asyncio
 import socket
@@ -49,7 +49,7 @@ def link_local(mac: str) -> str:
 
 
 async def receive_until_marker(sock: socket.socket, send_last: bytes, by: tuple[Sandbox, bytes]) -> list[bytes]:
-    """What a socket has received once it hears `send_last`, which `by` sends (sandbox, frame) in the right way."""
+    """Send the legitimate frame in `by` (sandbox, frame) until `sock` receives `send_last`, and return what arrived before it."""
     found: list[bytes] = []
     loop = asyncio.get_running_loop()
     async with asyncio.timeout(30):
@@ -136,7 +136,7 @@ async def test_forged_arp_and_ndp_messages_are_dropped() -> None:
 
 
 async def test_spoofing_is_allowed_if_privileged_or_enabled_on_network() -> None:
-    """A privileged container, which rules its host anyway, and all on a network that allows it."""
+    """Spoofing is allowed for a privileged container, which controls its host anyway, and on networks that opt in."""
     for spec, options in (
         (spec_with_subnet("net", "10.99.0.0/24"), {"privileged": True}),
         (spec_with_subnet("net", "10.99.0.0/24", options={ALLOW_SPOOFING_OPTION: "true"}), {}),
@@ -208,7 +208,7 @@ async def test_an_internal_network_reaches_nothing_outside() -> None:
 
 
 async def test_containers_cannot_inject_packets_into_vxlan_tunnels() -> None:
-    """By packets to a node's data path, which would come from this host's own address there."""
+    """Packets sent to another node's VXLAN port would be masqueraded and appear to come from this host."""
     async with network_testbed() as here:
         await here.networks.create(spec_with_subnet("net", "10.99.1.0/24"))
         thief = await here.open("thief", "net", ports=[tcp(80, 8080)])

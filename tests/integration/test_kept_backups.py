@@ -1,4 +1,4 @@
-"""Backups on the disks of the cluster's own nodes: on all of them, also where one was away, and readable by restic alone."""
+"""Tests backups stored on the cluster's own nodes: every node gets them, even after an outage, and plain restic can read them."""
 
 import json
 from collections.abc import Iterator

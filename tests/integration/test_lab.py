@@ -1,4 +1,4 @@
-"""The lab itself: hosts that are apart, faults that are what they claim to be, and a machine left as it was."""
+"""Tests the lab itself: host isolation, fault injection and cleanup."""
 
 import json
 import os
@@ -22,14 +22,14 @@ _NAMESPACES = ("net", "pid", "mnt", "uts", "ipc", "cgroup")
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    """Two managers and a worker that are no cluster yet: each host is its own."""
+    """Create two managers and a worker that have not formed a cluster yet."""
     with make(managers=2, workers=1, form=False, disk=256 << 20) as made:
         yield made
 
 
 @pytest.fixture(autouse=True)
 def whole(lab: Lab) -> Iterator[None]:
-    """Every test finds all hosts running and all links in order."""
+    """Restore all hosts and links after each test."""
     yield
     lab.heal()
     for host in lab.hosts:
@@ -39,7 +39,7 @@ def whole(lab: Lab) -> Iterator[None]:
 
 
 def _count_ping_replies(source: Host, target: Host, *, count: int = 1, family: str = "-4") -> int:
-    """How many of `count` echo requests come back within a second or two."""
+    """Return how many of `count` pings get a reply within two seconds."""
     address = target.ip6 if family == "-6" else target.ip
     command = source.command("busybox", "ping", family, "-c", str(count), "-i", "0.01", "-W", "1", "-w", "2", address)
     done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -47,7 +47,7 @@ def _count_ping_replies(source: Host, target: Host, *, count: int = 1, family: s
 
 
 def _count_delivered(source: Host, target: Host, count: int = 1) -> int:
-    """How many of `count` datagrams arrive one way."""
+    """Return how many of `count` one-way datagrams arrive."""
     listen = (
         "import socket, sys; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('', 7000)); s.settimeout(0.5)\n"
         "print('bound', flush=True)\n"
@@ -76,7 +76,7 @@ def test_hosts_have_separate_namespaces(lab: Lab) -> None:
 
 
 def test_leak_check_finds_links_and_mounts_only_inside_the_rack(lab: Lab) -> None:
-    """The machine itself has its folders alone; links and mounts are the rack's, and would be seen here if they were not."""
+    """The outer machine sees only the lab's directories. Links and mounts are visible only inside the rack's namespaces."""
     look = (
         "import sys; from pathlib import Path; from tests.harness.lab import Folder, traces\n"
         "folder = Folder(Path(sys.argv[1]))\n"
@@ -114,7 +114,7 @@ def test_cut_and_heal(lab: Lab) -> None:
 
 def test_cut_one_way(lab: Lab) -> None:
     manager, _, worker = lab.hosts
-    assert _count_ping_replies(manager, worker)  # both know the other's MAC address from here on
+    assert _count_ping_replies(manager, worker)  # resolves the MAC addresses in both directions
     lab.cut("manager1", "worker1", one_way=True)
     assert _count_delivered(manager, worker) == 0
     assert _count_delivered(worker, manager) == 1
@@ -133,7 +133,7 @@ def test_loss_and_rate(lab: Lab) -> None:
     manager.kill()
     manager.start()
     assert _throughput(worker, manager, "64M") > 20 * slow
-    assert _throughput(manager, worker, "1M") < 9_000_000  # the link is as it was when the host comes back
+    assert _throughput(manager, worker, "1M") < 9_000_000  # the rate limit survives a host restart
 
 
 def test_delay(lab: Lab) -> None:
@@ -152,13 +152,13 @@ def test_delay(lab: Lab) -> None:
 
 
 def _round_trip_ms(source: Host, target: Host) -> float:
-    """Milliseconds, the best of five."""
+    """Return the lowest round-trip time of five pings, in milliseconds."""
     said = source.run("busybox", "ping", "-c", "5", "-i", "0.05", target.ip)
     return float(said.rpartition("= ")[2].partition("/")[0])
 
 
 def _throughput(source: Host, target: Host, size: str) -> float:
-    """Bits per second of one TCP stream."""
+    """Return the throughput of one TCP stream, in bits per second."""
     with subprocess.Popen(
         target.command("iperf3", "-s", "-1", "--forceflush"), stdout=subprocess.PIPE, text=True
     ) as server:
@@ -170,7 +170,7 @@ def _throughput(source: Host, target: Host, size: str) -> float:
 
 
 def test_containers_work_inside_a_lab_host(lab: Lab) -> None:
-    """Through a nested PID namespace and a cgroup namespace: exec, top, stats, OOM and kill."""
+    """Exec, top, stats, OOM detection and kill must work through nested PID and cgroup namespaces."""
     host = lab.workers[0]
     host.docker("run", "-d", "--name", "one", "-m", "64m", "busybox", *_SLEEP)
     assert "sleep 100000" in host.docker("exec", "one", "ps")
@@ -204,7 +204,7 @@ def test_power_cut(lab: Lab) -> None:
 
 
 def test_bridge_keeps_its_mac_address_when_hosts_are_killed(lab: Lab) -> None:
-    """Or the hosts that stay would not reach it for half a minute."""
+    """If the address changed, the remaining hosts could not reach the outside for half a minute."""
 
     def mac() -> str:
         return json.loads(lab.outside("ip", "-json", "link", "show", BRIDGE))[0]["address"]
@@ -277,7 +277,7 @@ def test_unknown_host_unknown_lab_and_duplicate_lab_are_errors(lab: Lab, tmp_pat
 
 
 def test_lab_without_process_records_is_torn_down(tmp_path: Path) -> None:
-    """Its maker was killed before it wrote which processes there are; a client outside of the hosts still runs."""
+    """Simulate a creator that was killed before it recorded the lab's processes, while a client outside the hosts still runs."""
     folder = Folder.named("lost", tmp_path)
     made = Lab.up(folder, Blueprint(managers=0, workers=1), start=False)
     try:
@@ -295,7 +295,7 @@ def test_lab_without_process_records_is_torn_down(tmp_path: Path) -> None:
 
 
 def test_a_second_lab_from_the_command_line(tmp_path: Path) -> None:
-    """With the same addresses, beside the first one; cleared away after its rack has been killed."""
+    """The second lab uses the same addresses as the first, and is removed after its rack process was killed."""
     words = [str(REPO / "examples/lab/lab"), "--dir", str(tmp_path), "--name", "two"]
     run(*words, "up", "-m", "1", "-w", "0", "--no-image", "--no-cluster")
     try:

@@ -1,4 +1,4 @@
-"""Containers whose layers are images that are mounted, under a daemon that dies."""
+"""Tests containers whose layers are mounted EROFS images, across daemon crashes."""
 
 from pathlib import Path
 
@@ -6,7 +6,7 @@ from tests.harness.daemon import daemon
 from tests.harness.image_store import requires_erofs
 from tests.harness.images import busybox_archive
 
-DISK = Path("/var/tmp")  # images are not mounted from tmpfs
+DISK = Path("/var/tmp")  # EROFS images cannot be mounted from tmpfs
 
 
 @requires_erofs

@@ -1,4 +1,4 @@
-"""Two never write to a volume with copies: real daemons whose links are cut, and which are killed."""
+"""Tests that a replicated volume never has two writers, with real daemons that are partitioned and killed."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -42,7 +42,7 @@ def has_replica(made: ClusterLab) -> bool:
 
 
 def written_lines(host: Host, volume: str = "shop_data") -> list[tuple[float, str]]:
-    """When each line was written, by the clock that all hosts here have in common, and by which container."""
+    """Return the timestamp and container of each written line. All lab hosts share the clock."""
     try:
         lines = host.run("cat", LOG_PATH.format(volume)).splitlines()
     except LabError:

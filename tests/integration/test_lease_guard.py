@@ -1,4 +1,4 @@
-"""The guard as its own process, with real control groups: it ends what is in them at its time, whoever started it."""
+"""Tests the fencing watchdog as a separate process with real cgroups: it kills their processes at the deadline."""
 
 import os
 import signal
@@ -24,7 +24,7 @@ _SURVIVE_SIGTERM_SCRIPT = (
 
 
 class FakeContainer:
-    """A process that takes no signal for its end, with a child, in a control group of its own."""
+    """A process that survives SIGTERM and has a child, in its own cgroup."""
 
     def __init__(self, folder: Path) -> None:
         self.said = folder / "said"
@@ -61,7 +61,7 @@ def container(tmp_path: Path) -> Iterator[FakeContainer]:
 
 
 def watchdog_pids(folder: Path) -> list[int]:
-    """Pids of the guards that follow this folder."""
+    """Return the PIDs of the watchdogs that monitor `folder`."""
     words = b"worker.lease.guard\0" + str(folder).encode() + b"\0"
     return [int(path.parent.name) for path in Path("/proc").glob("[0-9]*/cmdline") if words in _read_or_empty(path)]
 
@@ -74,13 +74,13 @@ def _read_or_empty(path: Path) -> bytes:
 
 
 def lowest_oom_score_adj() -> str:
-    """The lowest chance of being killed for memory that this machine lets a process of ours have."""
+    """Return the lowest `oom_score_adj` that this machine allows a process to set."""
     script = "echo -1000 >/proc/self/oom_score_adj; cat /proc/self/oom_score_adj"
     return subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=True).stdout
 
 
 def start_watchdog(folder: Path, since: float, *terms: FencingDeadline) -> int:
-    """Start a guard as the daemon does; its pid."""
+    """Start a watchdog as the daemon does, and return its PID."""
     write_file(folder / DEADLINE_FILE, encode_deadlines([since] * len(terms), terms), durable=False)
     if not (folder / WAKE_FIFO).exists():
         os.mkfifo(folder / WAKE_FIFO)

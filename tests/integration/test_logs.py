@@ -1,4 +1,4 @@
-"""Logs of real containers: following, tails, rotation, times."""
+"""Tests the logs of real containers: following, tailing, rotation and time filters."""
 
 import asyncio
 import os
@@ -50,7 +50,7 @@ async def test_following_shows_a_line_when_it_is_written(shop: RuntimeHarness) -
 
 
 async def test_following_continues_after_log_is_truncated(shop: RuntimeHarness) -> None:
-    """As logrotate's copytruncate does it."""
+    """This is what logrotate's copytruncate does."""
     await shop.create("c", "sh", "-c", "seq 1 20; read x; echo one; read x", stdin=True)
     streams = await shop.runtime.attach("c")
     await shop.runtime.start("c")
@@ -88,7 +88,7 @@ async def test_since_and_until(shop: RuntimeHarness) -> None:
     lines = [line async for line in shop.runtime.log("c", shop.log("c")).read()]
     middle = lines[4].time
     assert await shop.lines("c", since=middle) == numbered_lines(5, 10)
-    assert len(await shop.lines("c", until=middle)) in (4, 5)  # the moment is cut to microseconds
+    assert len(await shop.lines("c", until=middle)) in (4, 5)  # the timestamp is truncated to microseconds
     assert await shop.lines("c", since=datetime.now(UTC)) == []
 
 
@@ -102,7 +102,7 @@ async def test_following_stops_at_the_until_time(shop: RuntimeHarness) -> None:
 async def test_rotation_keeps_the_newest_files(
     shop: RuntimeHarness, leases: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also of containers that an earlier release made, and on file systems without leases."""
+    """The case without leases covers containers created by an earlier release and file systems without file leases."""
     if not leases:
         monkeypatch.setattr(LogHandoff, "prepare", lambda _: False)
     await shop.run(

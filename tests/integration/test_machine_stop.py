@@ -1,4 +1,4 @@
-"""The daemon stops because the machine goes down, as systemd says: a program in its place says so here."""
+"""Tests stopping the daemon during a host shutdown, which a fake `systemctl` reports."""
 
 import os
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""A whole manager in this process, on its UNIX socket and its own folder: start, stop, what is on disk."""
+"""Tests a complete in-process manager on its UNIX socket: startup, shutdown and on-disk state."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -45,7 +45,7 @@ async def _no_updates() -> AsyncIterator[Identity]:
 
 
 async def _get_json(client: aiohttp.ClientSession, path: str) -> Any:
-    """The answer, None while there is none."""
+    """Return the JSON response, or None if the connection fails or the status is not 200."""
     try:
         async with client.get(path) as response:
             return await response.json() if response.status == 200 else None

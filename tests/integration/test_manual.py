@@ -1,7 +1,7 @@
-"""The manual's commands run as they stand: each shell block of a page, in order, on hosts with default settings.
+"""Runs the shell blocks of each manual page verbatim and in order, on hosts with default settings.
 
-The word behind a block's language says where: ```sh worker1. Images that the pages name are made from busybox, and TOKEN is the join token.
-What cannot run here is in LEFT_OUT.
+The word after a block's language selects the host: ```sh worker1. The images that the pages use are built from busybox, and TOKEN
+is the join token. SKIPPED_COMMANDS lists the commands that cannot run here.
 """
 
 import re
@@ -20,8 +20,8 @@ from tests.harness.wait import until
 CODE_BLOCK = re.compile(r"^```(\w+)(?: (\w+))?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 SKIPPED_COMMANDS = (
     "apt ",  # changes the machine
-    "pipx",  # needs a registry of packages: tests/distributions installs the wheel
-    "make test",  # is what runs this
+    "pipx",  # needs a package index; tests/distributions installs the wheel
+    "make test",  # would run this test recursively
     "rm -r /var/lib/shoal",  # the host's disk is mounted there
 )
 PLUGINS = REPO / ".venv" / "docker" / "cli-plugins"
@@ -42,7 +42,7 @@ configs: {site: {external: true}}
 
 
 class ManualPage:
-    """Somebody who types a page's commands: the exports of earlier blocks hold for later ones."""
+    """Turns the blocks of a page into scripts. Exports from earlier blocks apply to later ones."""
 
     def __init__(self, page: str, folder: Path) -> None:
         found = CODE_BLOCK.findall((REPO / page).read_text())
@@ -51,7 +51,8 @@ class ManualPage:
         ]
         self._exports = f"export HOME={folder} PATH={REPO}/.venv/bin:$PATH\nmkdir -p $HOME/.docker && cd $HOME\n"
         self._exports += f"[ -e $HOME/.docker/cli-plugins ] || ln -s {PLUGINS} $HOME/.docker/cli-plugins\n"
-        self._exports += 'shoal() { command shoal "$@" || [ "$1 $?" = "plan 2" ]; }\n'  # something would change
+        # exit code 2 means that changes are pending
+        self._exports += 'shoal() { command shoal "$@" || [ "$1 $?" = "plan 2" ]; }\n'
 
     def script(self, text: str) -> list[str]:
         before, self._exports = self._exports, self._exports + "".join(re.findall(r"^export .*\n", text, re.MULTILINE))
@@ -59,7 +60,7 @@ class ManualPage:
 
 
 def _runnable_text(language: str, text: str) -> str:
-    """A block without prompts and without what is left out."""
+    """Return the block's text without prompts and skipped commands."""
     lines = [line.removeprefix("# ") if language == "console" else line for line in text.splitlines(keepends=True)]
     return "".join(line for line in lines if not line.startswith(SKIPPED_COMMANDS))
 
@@ -111,7 +112,7 @@ def test_readme_commands_run(hosts: ClusterLab) -> None:
 
 
 def test_install_page_commands_run(hosts: ClusterLab) -> None:
-    """The group comes and goes; systemd's part needs an init."""
+    """Installation creates the group and removal deletes it. The systemd steps are not covered, because they need an init system."""
     reader, host = ManualPage("docs/install.md", Path("/tmp/reader")), hosts.workers[2]
     install, remove = (text for _, _, text in reader.blocks)
     assert "Server Version" in host.run(*reader.script(install))
@@ -137,7 +138,7 @@ def test_first_steps_page_commands_run(hosts: ClusterLab) -> None:
 
 
 def test_every_metric_is_documented(hosts: ClusterLab) -> None:
-    """Where several have one beginning the page has only the ends of the others: `shoal_raft_term`, `_leads`."""
+    """The page abbreviates metrics that share a prefix: `shoal_raft_term`, `_leads`."""
     page = (REPO / "docs" / "monitoring.md").read_text()
     # Some metrics exist only while there is a service with a running container.
     options = ("--detach", "--no-resolve-image", "--name", "measured", "--constraint", "node.role==manager")
@@ -151,7 +152,7 @@ def test_every_metric_is_documented(hosts: ClusterLab) -> None:
 
 
 def test_docker_migration_page_commands_run(hosts: ClusterLab, tmp_path: Path) -> None:
-    """Another host's daemon stands in for Docker Engine, at Docker's own socket."""
+    """Another host's daemon stands in for Docker Engine, on Docker's default socket."""
     old, new = hosts.workers[2], hosts.managers[0]
     old.docker("run", "--rm", "-v", "data:/data", "busybox", "sh", "-c", "echo kept > /data/file")
     old.docker("config", "create", "site", "-", stdin="a: 1\n")
@@ -168,7 +169,7 @@ def test_docker_migration_page_commands_run(hosts: ClusterLab, tmp_path: Path) -
 
 
 def _run_with_both_sockets(docker: Host, shoal: Host, command: list[str]) -> None:
-    """Run it where both sockets lie at their usual places."""
+    """Run `command` in a mount namespace in which both sockets are at their default paths."""
     sockets = f"ln -s {docker.url[7:]} /run/docker.sock; mkdir /run/shoal; ln -s {shoal.url[7:]} /run/shoal/shoal.sock"
     prepare = f"mount -t tmpfs run /run; {sockets}; " + 'exec "$@"'
     subprocess.run(["unshare", "--mount", "sh", "-ec", prepare, "sh", *command], check=True, timeout=120)

@@ -1,4 +1,4 @@
-"""A daemon with hundreds of containers has more than 1,024 files open, and still changes its firewall."""
+"""Tests firewall updates in a process with more than 1,024 open files, as in a daemon with hundreds of containers."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""Metrics of real nodes, read as Prometheus does."""
+"""Tests the metrics of real nodes, scraped as Prometheus does."""
 
 import json
 import subprocess
@@ -19,7 +19,7 @@ Samples = dict[tuple[str, ...], float]
 
 
 def parse_samples(text: str) -> Samples:
-    """(name, label values…) → value. Every family comes once."""
+    """Parse `text` into a map from (name, label values…) to value, and assert that no metric family is repeated."""
     families = [*parse(text)]
     assert len({family.name for family in families}) == len(families)
     return {(sample.name, *sample.labels.values()): sample.value for one in families for sample in one.samples}
@@ -30,7 +30,7 @@ def scrape(of: Daemon) -> Samples:
 
 
 def scrape_over_tls(asked: str, by: Daemon, folder: Path) -> subprocess.CompletedProcess[str]:
-    """The metrics of the manager at `asked`, by another node's certificate."""
+    """Scrape the manager at address `asked`, using the node certificate of `by`."""
     identity = json.loads((by.root / "swarm" / "identity.json").read_text())
     (folder / "roots.pem").write_text(identity["roots"])
     (folder / "own.pem").write_text(identity["keys"]["tls"] + identity["certificate"])

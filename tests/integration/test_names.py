@@ -1,4 +1,4 @@
-"""Services and stacks where Docker's commands take containers, as users work with what `shoal up` deployed."""
+"""Tests passing service and stack names to commands that take containers in Docker, for stacks deployed by `shoal up`."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Bridge networks: who reaches whom, and published ports from everywhere."""
+"""Tests connectivity, isolation and published ports on bridge networks."""
 
 import asyncio
 import socket
@@ -57,7 +57,7 @@ async def test_ports_of_ipv6_networks() -> None:
             )
             assert (await call_greeter(peer.path, here.host.address6, 8080))[0] == "web"
             assert (await call_greeter(here.host.inside, here.host.address6, 8080))[0] == "web"
-            with pytest.raises(ConnectionRefusedError):  # at once: clients then try 127.0.0.1
+            with pytest.raises(ConnectionRefusedError):  # refused immediately, so clients fall back to 127.0.0.1
                 await call_greeter(here.host.inside, "::1", 8080)
             assert await call_greeter(peer.path, here.host.outside_address6) == ("out", here.host.address6)
 
@@ -85,7 +85,7 @@ async def test_port_bound_to_one_host_address_is_unreachable_on_others() -> None
 
 
 def route_loopback_via(path: Path, gateway: str) -> None:
-    """Let what a namespace sends to 127.0.0.9 go to a neighbour."""
+    """Route the namespace's traffic for 127.0.0.9 to `gateway`."""
     in_namespace(path, "ip", "route", "del", "127.0.0.0/8", "dev", "lo", "table", "local")
     in_namespace(path, "ip", "route", "add", "127.0.0.9/32", "via", gateway)
     in_namespace(path, "sysctl", "-qw", "net.ipv4.conf.all.route_localnet=1")
@@ -99,7 +99,7 @@ async def test_host_loopback_is_closed_to_containers_and_neighbours() -> None:
         async with greeter(here.host.inside, "secret", 99), greeter(web.path, "web"):
             assert await is_unreachable(one.path, "127.0.0.9", 99)
             assert await is_unreachable(one.path, "127.0.0.9", 8080)
-            for port in (99, 8080):  # a program of the host's own, and a published port
+            for port in (99, 8080):  # a host process and a published port
                 assert await is_unreachable(here.host.outside, "127.0.0.9", port)
             assert (await call_greeter(here.host.inside, "127.0.0.9", 8080))[0] == "web"
 
@@ -135,7 +135,7 @@ async def test_udp_ports() -> None:
 
 
 async def test_udp_flows_that_predate_the_port_mapping_are_delivered() -> None:
-    """Who sends all the time has one flow, which the kernel leads as it led the first datagram."""
+    """A continuous sender has one conntrack flow, which the kernel keeps routing like its first datagram."""
     async with network_testbed() as here:
         await here.networks.create(NetworkSpec(name="six", enable_ipv6=True))
         host = here.host
@@ -169,7 +169,7 @@ async def test_udp_flows_that_predate_the_port_mapping_are_delivered() -> None:
 
 
 async def test_sctp_ports() -> None:
-    """By packets made by hand: the kernels that run this forward SCTP, but not all let programs speak it."""
+    """Packets are built by hand: the test kernels forward SCTP, but not all of them provide SCTP sockets."""
     async with network_testbed() as here:
         mapping = PortMapping(protocol="sctp", container_port=38412, host_port=3868)
         one = await here.open("one", ports=[mapping])
@@ -186,7 +186,7 @@ async def test_ephemeral_ports_and_conflicts() -> None:
         taken = int(ports.pop())
         with pytest.raises(ShoalError, match=f"Bind for 0.0.0.0:{taken} failed: port is already allocated"):
             await here.open("two", ports=[tcp(80, 7777), tcp(80, taken)])
-        listening = socket.create_server(("", 7777))  # the failed attempt gave 7777 back
+        listening = socket.create_server(("", 7777))  # the failed attempt released 7777
         with listening, pytest.raises(ShoalError, match="port is already allocated"):
             await here.open("three", ports=[tcp(80, 7777)])
         assert len(here.networks.inspect("bridge").containers) == 1
@@ -252,7 +252,7 @@ async def test_container_address_is_preserved_without_masquerading() -> None:
 
 
 async def test_full_bridge_rejects_new_containers() -> None:
-    """The kernel has 1,023 for each."""
+    """The kernel allows 1,023 ports per bridge."""
     async with network_testbed() as here:
         await here.open("one")
         inside = ("nsenter", f"--net={here.host.inside}", "ip")

@@ -1,4 +1,4 @@
-"""The embedded resolver: names of containers, other names through upstreams, and anything that a client may send."""
+"""Tests the embedded DNS resolver: container names, forwarding to upstream servers, and malformed queries."""
 
 import asyncio
 import os
@@ -15,7 +15,7 @@ from tests.harness.networks import NetworkTestbed, address, address6, network_te
 from worker.network.resolver import wire as dns_wire
 from worker.network.resolver.wire import AAAA, NOERROR, NXDOMAIN, PTR, SERVFAIL, A
 
-RESEND_DELAY = 5.0  # seconds after which a client asks again
+RESEND_DELAY = 5.0  # seconds before the client resends a query
 
 
 def build_query(name: str, kind: int = A) -> bytes:
@@ -24,7 +24,7 @@ def build_query(name: str, kind: int = A) -> bytes:
 
 
 def parse_response(response: bytes) -> tuple[int, list[str]]:
-    """(rcode, addresses or raw names) of an answer whose records all point back to the question."""
+    """Return the rcode and the addresses or names in a response whose record names all point to the question."""
     count = struct.unpack_from(">H", response, 6)[0]
     _, offset = dns_wire._parse_name(response, 12)
     offset, found = offset + 4, []
@@ -52,7 +52,7 @@ async def query_udp(path: Path, data: bytes, *, timeout: float = 30) -> bytes:
     with socket_in(path, udp=True) as sock:
         await loop.sock_connect(sock, ("127.0.0.11", 53))
         async with asyncio.timeout(timeout):
-            while True:  # as every client does: datagrams may be lost
+            while True:  # retry like any client, since datagrams may be lost
                 await loop.sock_sendall(sock, data)
                 await asyncio.sleep(0)
                 with suppress(TimeoutError, ConnectionRefusedError):
@@ -73,7 +73,7 @@ async def query_tcp(path: Path, *questions: bytes) -> list[bytes]:
 async def upstream_dns_server(
     path: Path, where: str, known: dict[str, str], *, silent: Iterable[str] = ()
 ) -> AsyncIterator[None]:
-    """A tiny resolver that knows A records; answers are cut by UDP for names that start with "big"."""
+    """Run a minimal DNS server for the A records in `known`. UDP responses for names that start with "big" are truncated."""
 
     def reply(data: bytes, *, udp: bool) -> bytes | None:
         query = dns_wire.parse_query(data)

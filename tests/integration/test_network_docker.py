@@ -1,4 +1,4 @@
-"""Networks through the docker command line and the bare API of a real daemon."""
+"""Tests networks through the Docker CLI and the raw API of a real daemon."""
 
 import json
 import re
@@ -81,13 +81,14 @@ def test_ipv6_subnet_overrides_enable_ipv6_false_only_before_api_1_46(shoald: Da
     body = {"Name": "six", "EnableIPv6": False, "IPAM": {"Config": [{"Subnet": "fd77::/64"}]}}
     status, error = request(shoald, "POST", "/v1.46/networks/create", body)
     assert (status, "IPv6 is not enabled" in error["message"]) == (400, True)
-    assert request(shoald, "POST", "/v1.45/networks/create", body)[0] == 201  # its clients always say so
+    # clients of this version always send false
+    assert request(shoald, "POST", "/v1.45/networks/create", body)[0] == 201
     assert inspect(shoald, "six")["EnableIPv6"]
     shoald.docker("network", "rm", "six")
 
 
 def test_a_network_without_a_driver_is_a_bridge(shoald: Daemon) -> None:
-    """Programs in Go send an empty one."""
+    """Go clients send an empty driver name."""
     assert request(shoald, "POST", "/networks/create", {"Name": "plain", "Driver": ""})[0] == 201
     assert inspect(shoald, "plain")["Driver"] == "bridge"
     shoald.docker("network", "rm", "plain")
@@ -176,14 +177,15 @@ def test_port_conflict_leaves_nothing_behind(shoald: Daemon) -> None:
         shoald.ask("/containers/late", "DELETE")
 
         def new_leftovers() -> list[str]:
-            # Rules change meanwhile, as the manager makes its own networks known, and the container of the test before may go only now.
+            # Count only additions: rules change as the manager sets up its networks, and the previous test's container may still
+            # be being removed.
             return [line for line in before.differences(shoald.snapshot()) if ": new " in line]
 
         until(lambda: not new_leftovers(), new_leftovers)
 
 
 def test_the_first_free_port_of_a_range_is_published(shoald: Daemon) -> None:
-    """The range stays the container's wish: each start takes what is free of it then."""
+    """The container keeps the range in its configuration, and each start picks a port that is free at that time."""
     wish = ("-p", "8000-8001:80")
     with container(shoald, "one", *wish), container(shoald, "two", *wish):
         assert (published_port(shoald, "one"), published_port(shoald, "two")) == ("8000", "8001")
@@ -204,7 +206,7 @@ def test_the_first_free_port_of_a_range_is_published(shoald: Daemon) -> None:
 
 
 def published_port(shoald: Daemon, name: str) -> str:
-    """The host port of 80/tcp, once a request to it is answered by this container."""
+    """Return the host port for 80/tcp, after waiting for this container to respond on it."""
     port = shoald.docker("port", name, "80/tcp").split()[0].rpartition(":")[2]
     page = shoald.inside("curl", "-s", f"http://127.0.0.1:{port}/")
     until(lambda: run(*page, check=False).strip() == name, f"{name} answers at {port}")
@@ -252,7 +254,7 @@ def test_link_local_addresses(shoald: Daemon) -> None:
 
 
 def test_macvlan_containers_join_the_host_lan(shoald: Daemon) -> None:
-    """Containers are neighbours of the host's neighbours, and find each other by name."""
+    """Containers are on the host's LAN, and resolve each other by name."""
     subnet = shoald.outside_address.rpartition(".")[0]
     options = (
         "-d",
@@ -280,7 +282,7 @@ def test_macvlan_containers_join_the_host_lan(shoald: Daemon) -> None:
         shoald.docker("network", "connect", "lan", "web")
         assert fetch(shoald, "--network", "lan") == "web"
         process = shoald.ask("/containers/web/json")["State"]["Pid"]
-        with open(f"/proc/{process}/ns/net"):  # as when the kernel takes its time to end the namespace
+        with open(f"/proc/{process}/ns/net"):  # simulates slow namespace teardown in the kernel
             shoald.docker("restart", "-t", "0", "web")
         assert fetch(shoald, "--network", "lan") == "web"
     refused = shoald.docker_result("network", "create", "-d", "macvlan", "--opt", "parent=eth9", "other")
@@ -320,7 +322,7 @@ def test_link_on_default_bridge_adds_hosts_entry_and_variables(shoald: Daemon) -
             assert json.loads(shoald.curl("/containers/web/data-base/json"))["Name"] == "/db"
             assert "No such container" in shoald.curl("/containers/web/nothing/json")
             shoald.docker("stop", "-t", "0", "db")
-            with container(shoald, "other", command=idle):  # it has db's address now
+            with container(shoald, "other", command=idle):  # takes over db's address
                 shoald.docker("start", "db")
                 after = shoald.docker("inspect", "-f", "{{.NetworkSettings.IPAddress}}", "db").strip()
                 assert after != address

@@ -1,4 +1,4 @@
-"""The doctor on one node: whatever is broken in the kernel is named, and is right again after a repair."""
+"""Tests that the network doctor on one node reports and repairs broken kernel state."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -23,14 +23,14 @@ VIP = "10.50.0.200"
 
 @pytest.fixture(autouse=True)
 def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing changes here meanwhile, and the doctor does not repair what is broken before the test has looked."""
+    """Shorten the doctor's waits, and prevent automatic repairs before the test has examined the damage."""
     monkeypatch.setattr(doctor, "STARTUP_DELAY", 3600.0)
     monkeypatch.setattr(doctor, "RECHECK_DELAY", 0.01)
     monkeypatch.setattr(names, "QUERY_TIMEOUT", 0.05)
 
 
 class DoctorScenario:
-    """A node with a container on an overlay network and on a bridge, services and a neighbour."""
+    """A node with services, a remote peer, and a container on both an overlay network and a bridge."""
 
     def __init__(self, here: NetworkTestbed, network: Network, sandbox: Sandbox) -> None:
         self.here, self.network, self.sandbox = here, network, sandbox

@@ -1,4 +1,4 @@
-"""kill -9 at random moments of creating, opening, connecting, closing, removing: a new daemon clears all that is left."""
+"""Tests that a restarted daemon cleans up after SIGKILL at random moments during network and sandbox operations."""
 
 import random
 import subprocess
@@ -17,7 +17,7 @@ _KILL_ATTEMPTS = 12
 
 
 def run_and_kill_child(here: NetworkTestbed, seed: int) -> None:
-    """Start a child on the host's folders and kill it after a random while of work."""
+    """Start a child process on the host's directories, and kill it after a random delay."""
     settings = here.settings
     command = [sys.executable, "-m", "tests.harness.network_child", str(settings.root), str(settings.state), str(seed)]
     child = warm.Popen(
@@ -29,7 +29,7 @@ def run_and_kill_child(here: NetworkTestbed, seed: int) -> None:
     assert child.stdout
     with child.stdout:
         assert child.stdout.readline() == b"ready\n"
-        with pytest.raises(subprocess.TimeoutExpired):  # else the child failed by itself
+        with pytest.raises(subprocess.TimeoutExpired):  # otherwise the child failed on its own
             child.wait(random.Random(seed).uniform(0, 0.3))
         child.kill()
         child.wait()

@@ -1,4 +1,4 @@
-"""Networks and sandboxes come, change, survive their daemon, and leave nothing behind."""
+"""Tests the lifecycle of networks and sandboxes: creation, changes, daemon restarts and cleanup."""
 
 import asyncio
 from pathlib import Path
@@ -90,7 +90,7 @@ async def test_sandboxes_survive_the_daemon() -> None:
 
 
 async def test_partially_created_sandboxes_are_removed_on_start() -> None:
-    """What a kill -9 leaves: a namespace without a record, a record without a namespace, a folder of files."""
+    """SIGKILL can leave a namespace without a record, a record without a namespace, or a stray directory."""
     async with network_testbed() as here:
         state = here.settings.state
         one = await here.open("one", ports=[tcp(80, 8080)])
@@ -99,7 +99,7 @@ async def test_partially_created_sandboxes_are_removed_on_start() -> None:
         stray = state / "netns" / "stray"
         await asyncio.to_thread(namespaces.create, stray, lambda: None)
         (state / "netns" / "empty").touch()
-        (state / "network" / "files" / "stray").mkdir(parents=True)  # as the last release had it
+        (state / "network" / "files" / "stray").mkdir(parents=True)  # the previous release's layout
         (state / "network" / "sandboxes" / ".torn.json.new").write_text("{")
         here.networks = type(here.networks)(here.settings, here.events, here.plane)
         await here.start([one.container_id])

@@ -1,4 +1,4 @@
-"""Networks with an MTU below 1280, on whose interfaces the kernel disables IPv6."""
+"""Tests networks with an MTU below 1280, on whose interfaces the kernel disables IPv6."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,4 +1,4 @@
-"""The resolver's process: it answers without a daemon, comes back when it dies, and goes with the last sandbox."""
+"""Tests the DNS resolver process: it responds without a daemon, is restarted if it dies, and exits with the last sandbox."""
 
 import asyncio
 import os
@@ -22,7 +22,7 @@ from worker.network.resolver.wire import AAAA, NOERROR, NXDOMAIN, PTR, SRV, A
 
 
 def resolver_pids(here: NetworkTestbed) -> list[int]:
-    """Processes of this world's resolvers."""
+    """Return the PIDs of the resolver processes that belong to `here`."""
     found = []
     for folder in Path("/proc").glob("[0-9]*"):
         try:

@@ -1,4 +1,4 @@
-"""What the control plane decided, on one node: overlay networks, VIPs, service names, published ports."""
+"""Tests how one node applies the control plane's overlay networks, VIPs, service names and published ports."""
 
 import asyncio
 from collections import Counter
@@ -191,7 +191,7 @@ async def test_udp_flows_move_off_a_removed_backend() -> None:
 
 
 async def test_pending_connection_to_lost_backend_moves_to_another() -> None:
-    """By the next packet that asks for the connection, a second after the first."""
+    """The SYN retransmission, one second after the first SYN, reaches the new backend."""
     async with network_testbed() as here:
         one, two = await start_tasks(here, "10.0.9.5", "10.0.9.6")
         port = PortConfig(target_port=80, published_port=9999)
@@ -214,7 +214,7 @@ def _conntrack_entries(path: Path) -> str:
 
 
 async def test_sctp_to_a_vip() -> None:
-    """By packets made by hand: the kernels that run this forward SCTP, but not all let programs speak it."""
+    """Packets are built by hand: the test kernels forward SCTP, but not all of them provide SCTP sockets."""
     async with network_testbed() as here:
         one, two = await start_tasks(here, "10.0.9.5", "10.0.9.6")
         await here.networks.set_endpoints([make_service_endpoint("10.0.9.6")])
@@ -293,7 +293,7 @@ async def test_detach_is_retried_until_a_manager_is_available(monkeypatch: pytes
 
 
 async def test_network_is_removed_with_its_last_attached_container() -> None:
-    """Whether the control plane says anything then or not."""
+    """The removal does not depend on a message from the control plane."""
     async with network_testbed() as here:
         here.plane.networks["mesh"] = make_overlay(attachable=True)
         await here.networks.remove_unused(set)

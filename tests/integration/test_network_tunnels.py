@@ -1,4 +1,4 @@
-"""Tunnels in a kernel: entries become exactly what was told, by differences or after a restart, and go with the network."""
+"""Tests that the kernel's VXLAN entries match the configured peers after updates and restarts, and are removed with the network."""
 
 from ipaddress import ip_network
 
@@ -18,7 +18,7 @@ from worker.network.wireguard import keys, uapi, userspace
 
 
 def make_overlay(name: str = "app", pool: str = "", **options: str) -> Network:
-    """`pool`: in place of two, one of each IP version."""
+    """Return an overlay network. It is dual-stack unless `pool` specifies a single subnet."""
     pools = [IPAMPool(subnet="10.50.0.0/24", gateway="10.50.0.1"), IPAMPool(subnet="fd50::/64", gateway="fd50::1")]
     pools = [IPAMPool(subnet=pool, gateway=str(ip_network(pool)[1]))] if pool else pools
     spec = NetworkSpec(name=name, driver="overlay", attachable=True, options=options)
@@ -30,7 +30,7 @@ def make_peer(network: Network, host: str, *addresses: str, node: str = "other")
 
 
 def tunnel_entries(here: NetworkTestbed, network: Network) -> set[str]:
-    """What the kernel has: "MAC HOST", "bridged MAC" and "IP MAC"."""
+    """Return the tunnel's FDB and neighbor entries as "MAC HOST", "bridged MAC" and "IP MAC" strings."""
     tunnel = f"vx-{network.id[:12]}"
     found = set()
     for line in in_namespace(here.host.inside, "bridge", "fdb", "show", "dev", tunnel).splitlines():

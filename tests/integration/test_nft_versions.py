@@ -1,4 +1,4 @@
-"""Whatever version of nft a machine has, the kernel gets the same rules."""
+"""Tests that different versions of nft produce the same rules in the kernel."""
 
 import struct
 import subprocess
@@ -30,7 +30,7 @@ from worker.network.services import balance, return_path
 from worker.network.services.balance import IngressMesh, port_frontend, vip_frontend
 from worker.network.wireguard import seal
 
-OTHER_NFT_DIR = Path(__file__).resolve().parents[2] / ".venv/nft"  # packaging/nft
+OTHER_NFT_DIR = Path(__file__).resolve().parents[2] / ".venv/nft"  # fetched by packaging/nft
 TABLE_NAME = "shoal_test"
 GET_RULES, GET_SETS, GET_ELEMENTS = (10 << 8 | number for number in (7, 10, 13))
 ENDPOINT = Endpoint(
@@ -106,7 +106,7 @@ def test_two_nft_versions_produce_identical_rules(which: str) -> None:
 
 
 def kernel_state_after(apply: Callable[[str], object], text: str) -> list[tuple[object, ...]]:
-    """What the kernel has after `text`: rules' expressions and sets' elements."""
+    """Apply `text` in a new network namespace, and return the resulting rule expressions and set elements."""
 
     def attempt() -> list[tuple[object, ...]]:
         apply(text)
@@ -145,7 +145,7 @@ def dump_kernel_rules() -> list[tuple[object, ...]]:
 
 
 def test_incremental_antispoofing_elements_match_nft_output() -> None:
-    """Their elements go to the kernel without nft."""
+    """Incremental updates are sent over netlink, without running nft."""
     chosen = replace(ENDPOINT, host_interface="veth2", mac="06:00:00:00:00:07", ipv4="10.1.0.3/24", ipv6="")
     gone = replace(chosen, host_interface="veth3", ipv6="fd01::3/64")
 
@@ -171,7 +171,7 @@ def test_batch_fails_atomically_if_a_later_message_fails(wrong: int) -> None:
         with NetlinkSocket(NETLINK_NETFILTER) as sock:
             with pytest.raises(FileNotFoundError):
                 sock.send_batch(nf.SUBSYSTEM, right, *[other] * wrong)
-            with pytest.raises(FileNotFoundError):  # nothing of it was done
+            with pytest.raises(FileNotFoundError):  # the batch was rolled back entirely
                 sock.send_batch(
                     nf.SUBSYSTEM, nf.delete_element(nf.BRIDGE, TABLE_NAME, "ports", [nf.pack_interface_name("veth1")])
                 )

@@ -1,4 +1,4 @@
-"""People and programs hear what fails and what heals, whichever manager leads."""
+"""Tests that notifications about failures and recoveries reach receivers, regardless of which manager leads."""
 
 import json
 import subprocess
@@ -25,7 +25,7 @@ def cluster() -> Iterator[DaemonCluster]:
 
 @pytest.fixture
 def letterbox(cluster: DaemonCluster, tmp_path: Path) -> Iterator[tuple[NotificationSink, int, int]]:
-    """With its ports for web requests and for mail, on the cluster's loopback."""
+    """Run a fake receiver on the cluster's loopback, and yield it with its HTTP and SMTP ports."""
     command = cluster[0].inside(sys.executable, "-m", "tests.harness.letterbox", str(tmp_path))
     with subprocess.Popen(command, cwd=REPO) as server:
         until((tmp_path / "ports").exists, "the server listens")
@@ -82,7 +82,7 @@ def test_alert_and_its_resolution_are_each_sent_once(
     assert not [file for one in cluster.daemons for file in files_containing(one.folder, b"the-secret-path")]
     before = {one: newest_snapshot(one) for one in cluster.daemons}
     assert other.shoal("notify", "rm", "ops", "anna").returncode == 0
-    until(  # an earlier release, which knows no receivers, could go on
+    until(  # so that a release without receivers could read the log
         lambda: all(newest_snapshot(one) > known for one, known in before.items()), "no manager's log has them any more"
     )
 

@@ -1,4 +1,4 @@
-"""`depends_on` goes on with another leader: what waits starts neither too early nor never."""
+"""Tests that `depends_on` survives a leader change: waiting tasks do start, and not too early."""
 
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -7,7 +7,7 @@ from tests.harness.cluster import LONG_HEARTBEAT_FLAGS, daemon_cluster
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
-# The daemons live in one network namespace, where they would take the bridge of an overlay network from one another.
+# The daemons share one network namespace, in which they would compete for an overlay network's bridge.
 COMPOSE_TEMPLATE = """
 networks: {{default: {{external: true, name: host}}}}
 services:
@@ -27,7 +27,7 @@ services:
 
 
 def task_states(daemon: Daemon) -> list[str]:
-    """The state of each, and what is wrong with it."""
+    """Return the state and error of each `shop_web` task."""
     found = [task["Status"] for task in daemon.ask("/tasks", filters={"service": ["shop_web"]})]
     return [f"{status['State']} {status.get('Err', '')}" for status in found]
 

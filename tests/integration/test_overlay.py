@@ -1,4 +1,4 @@
-"""Overlay networks and published ports over a lab of hosts: containers on different hosts as if on one switch."""
+"""Tests overlay networks and published ports across lab hosts."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -13,7 +13,7 @@ from tests.harness.lab import lab as make
 
 WEB = ("sh", "-c", "mkdir /www; hostname >/www/index.html; exec httpd -f -p 80 -h /www")
 HOSTNAME_TEMPLATE = "{{.Service.Name}}-{{.Node.Hostname}}-{{.Task.Slot}}"
-# Asks for a name's addresses by nslookup, as a static busybox's other applets do not resolve.
+# Resolves names with nslookup, because the other applets of a static busybox cannot resolve names.
 FETCH_SCRIPT = """
 for target; do
     case $target in
@@ -54,19 +54,19 @@ def network(lab: ClusterLab, name: str, *flags: str) -> Iterator[None]:
 
 
 def overlay_links(lab: ClusterLab, host: Host, *, ingress: bool = False) -> list[str]:
-    """Bridges and tunnels of the cluster's networks, without those of the ingress network."""
+    """Return the host's overlay bridges and tunnels, excluding those of the ingress network unless `ingress` is set."""
     ids = [] if ingress else [call_host_api(lab.managers[0], "/networks/ingress")["Id"][:12]]
     names = [link.name for link in (host.root / "sys/class/net").iterdir()]
     return [n for n in names if n.startswith(("br-", "vx-")) and n[3:] not in ids]
 
 
 def fetch(host: Host, container: str, target: str) -> str:
-    """By address, or by a name that the container's resolver knows."""
+    """Request `target`, an address or a DNS name, from inside the container, and return the response."""
     return host.docker("exec", container, "sh", "-c", FETCH_SCRIPT, "fetch", target).strip()
 
 
 def fetch_each(host: Host, container: str, *targets: str) -> list[str]:
-    """One after another, each by a connection of its own; all must answer."""
+    """Request each target in turn on a new connection. Every request must succeed."""
     found = host.docker("exec", container, "sh", "-c", FETCH_SCRIPT, "fetch", *targets).splitlines()
     assert len(found) == len(targets)
     return found
@@ -78,12 +78,12 @@ def resolve(host: Host, container: str, name: str) -> list[str]:
 
 
 def fetch_published(lab: ClusterLab, host: Host, port: int) -> str:
-    """From outside of all hosts."""
+    """Request the host's port once from outside the lab hosts."""
     return fetch_published_many(lab, host, port, 1)[0]
 
 
 def fetch_published_many(lab: ClusterLab, host: Host, port: int, count: int) -> list[str]:
-    """One after another, each by a connection of its own; all must be answered."""
+    """Request the host's port `count` times from outside, each on a new connection. Every request must succeed."""
     curl = ("curl", "-sS", "--fail", "--fail-early", "--max-time", "3", "-H", "Connection: close")
     found = lab.outside(*curl, *[f"http://{host.ip}:{port}/"] * count).splitlines()
     assert len(found) == count
@@ -154,13 +154,13 @@ def test_standalone_containers_communicate_on_attachable_networks(lab: ClusterLa
 
 
 def neighbor_table(host: Host, container: str, network: str) -> dict[str, str]:
-    """IP address → MAC address, as a container there knows them."""
+    """Return the container's neighbor table as a map from IP address to MAC address."""
     lines = host.docker("exec", container, "ip", "neigh").splitlines()
     return {words[0]: words[4] for words in map(str.split, lines) if "lladdr" in words}
 
 
 def test_custom_mac_address_is_reachable_from_every_node(lab: ClusterLab) -> None:
-    """Also once the container is on another node: whoever spoke with it finds it there."""
+    """The container stays reachable for its earlier peers after it moves to another node."""
     one, two = lab.workers
     mac, ips = "02:00:00:00:00:07", ("10.77.0.9", "fd00:77::9")
     flags = ("--network", "shared", "--ip", ips[0], "--ip6", ips[1], "--mac-address", mac)
@@ -192,7 +192,7 @@ def test_custom_mac_address_is_reachable_from_every_node(lab: ClusterLab) -> Non
 
 
 def test_restarting_attached_container_waits_for_managers(lab: ClusterLab) -> None:
-    """As after a power cut of all, where the managers are the last to come back."""
+    """This happens after a cluster-wide power failure if the managers come back last."""
     [manager], host = lab.managers, lab.workers[0]
     with network(lab, "shared", "--attachable"):
         host.docker("run", "-d", "--name", "back", "--restart", "always", "--network", "shared", "busybox", *WEB)
@@ -293,7 +293,7 @@ def test_mtu_is_underlay_minus_overhead_unless_configured(lab: ClusterLab) -> No
 
 
 def test_traffic_to_unknown_addresses_is_not_flooded(lab: ClusterLab) -> None:
-    """No flooding, no learning: what no node told of is not asked for elsewhere."""
+    """The tunnel neither floods nor learns, so lookups for unknown addresses stay on the host."""
     manager, one, _ = lab.hosts
     with network(lab, "app"), service(lab, "web", 3, "--network", "app", "--mode", "global"):
         here = service_containers(manager, "web")[0]

@@ -1,4 +1,4 @@
-"""Overlay networks on nodes that advertise a public address which a 1:1 NAT maps to their private address."""
+"""Tests overlay networks on nodes that advertise a public address which a 1:1 NAT maps to their private address."""
 
 import asyncio
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""Nodes' peer ports over real TLS, with the managers' index between them: who is let in, and what is done about each failure."""
+"""Tests the nodes' peer ports over real TLS, with the managers' blob index: access control and failure handling."""
 
 import asyncio
 import hashlib
@@ -39,7 +39,7 @@ PRIVATE = BlobRequest(DIGEST, proved=True)
 
 
 class FakeUpstream:
-    """An upstream whose bytes come as far as `open_to` lets them; `fails` breaks it."""
+    """A fake upstream that stalls at offset `open_to` until it is released, and raises an error if `fails` is set."""
 
     def __init__(self, data: bytes = DATA, *, open_to: int = len(DATA), fails: bool = False) -> None:
         self.data = data
@@ -105,12 +105,12 @@ async def _greeting_handler(request: web.Request, peer: Peer) -> web.Response:
 
 
 class PeerCluster:
-    """Nodes, and the index that answers their questions as a manager does."""
+    """A set of nodes and the blob index that responds to their requests as a manager would."""
 
     def __init__(self) -> None:
         self.root = RootIssuer()
         self.nodes: dict[str, PeerNode] = {}
-        self.elsewhere: dict[str, str] = {}  # nodes that are at another address than they say
+        self.elsewhere: dict[str, str] = {}  # overrides the advertised address, by node
         self.index = BlobIndex(lambda node: node in self.nodes)
         self.stack = AsyncExitStack()
 
@@ -165,7 +165,7 @@ class PeerCluster:
         return wire.BlobSourceReply(id=ask.id, node_id=choice.node, address=address, grant=grant)
 
     async def known(self, node: PeerNode) -> None:
-        """Once the index knows that the node has the blob."""
+        """Wait until the index lists `node` as a holder of the blob."""
         await eventually(lambda: node.id in self.index.holders(raw_digest(DIGEST)))
 
 
@@ -182,7 +182,7 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[PeerCluster]:
 async def request_blob(
     world: PeerCluster, holder: PeerNode, identity: Any, grant: str, **headers: str
 ) -> tuple[int, bytes]:
-    """One request to a node's peer port, without anything else."""
+    """Request the blob directly from a node's peer port, and return the status and body."""
     tls = Tls(identity).nodes if identity is not None else pinned_context(world.root.pem)
     tls.check_hostname = False
     async with aiohttp.ClientSession() as session:
@@ -191,7 +191,7 @@ async def request_blob(
             return answer.status, await answer.read()
 
 
-# -- who is let in
+# -- access control
 
 
 async def test_blob_requires_cluster_membership_and_a_matching_grant(world: PeerCluster) -> None:
@@ -207,7 +207,7 @@ async def test_blob_requires_cluster_membership_and_a_matching_grant(world: Peer
         (member, world.grant("c", "b")),
         (member, world.grant("a", "c")),
         (world.root.identity("c", "worker"), good),
-        (member, world.grant("a", "b", proved=False)),  # it is private
+        (member, world.grant("a", "b", proved=False)),  # the blob is private
     ):
         assert (await request_blob(world, holder, identity, grant))[0] == 403
     with pytest.raises(aiohttp.ClientError):
@@ -247,13 +247,13 @@ async def test_container_access_requires_a_manager_with_a_current_grant(world: P
         (manager, ""),
         (manager, "nonsense"),
         (manager, "1.1." + good),
-        (manager, grants.issue_grant(key, "m", b"", proved=True, now=now)),  # for a blob
+        (manager, grants.issue_grant(key, "m", b"", proved=True, now=now)),  # a blob grant
         (manager, grants.issue_container_grant(key, "m", now=now - 2 * grants.GRANT_LIFETIME)),
         (manager, grants.issue_container_grant(grants.derive_grant_key(CLUSTER_KEY, "b"), "m", now=now)),
         (
             manager,
             grants.issue_container_grant(grants.derive_grant_key(CLUSTER_KEY, "a", b"before"), "m", now=now),
-        ),  # a demotion
+        ),  # a key from before a demotion
         (world.root.identity("m", "worker"), good),
         (world.root.identity("n", "manager"), good),
         (world.root.identity("m", "manager", cluster_id="another"), good),
@@ -321,7 +321,8 @@ async def test_blob_is_forwarded_while_it_downloads(world: PeerCluster) -> None:
 
 async def test_queued_download_is_not_offered_to_peers(world: PeerCluster) -> None:
     one, other = await world.node("a"), await world.node("b")
-    world.index.add_holder("a", raw_digest(DIGEST), public=True)  # it has removed the blob since, and wants it again
+    # stale: the node removed the blob and is fetching it again
+    world.index.add_holder("a", raw_digest(DIGEST), public=True)
     with one.sharing.downloads.register(DIGEST, len(DATA), public=True):
         assert await asyncio.wait_for(other.bring(FakeUpstream()), 60) == DATA
 
@@ -368,15 +369,14 @@ async def test_child_waits_for_a_parent_that_is_itself_stalled(
         await eventually(lambda: one.done() > 0)
         group.create_task(other.bring(direct))
         await eventually(lambda: other.done() == one.done())
-        await asyncio.sleep(3 * peers.STALL_TIMEOUT)  # longer than the patience with a parent that has more
+        await asyncio.sleep(3 * peers.STALL_TIMEOUT)  # longer than the stall timeout for a parent that has more data
         upstream.release()
     assert direct.opened == 0
 
 
 async def test_unresponsive_parent_is_replaced_by_another(world: PeerCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(
-        peers, "RESPONSE_TIMEOUT", min(peers.RESPONSE_TIMEOUT, 2 * load_factor())
-    )  # the healthy node must still meet it
+    # the healthy node must still meet it
+    monkeypatch.setattr(peers, "RESPONSE_TIMEOUT", min(peers.RESPONSE_TIMEOUT, 2 * load_factor()))
 
     async def hang(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read()

@@ -1,4 +1,4 @@
-"""The process that reads compose files for a daemon can load no module once it is confined: it must have all that a file may need."""
+"""Tests that the sandboxed compose file reader preloads every module that it may need, since it cannot import once confined."""
 
 import ast
 import subprocess
@@ -41,7 +41,7 @@ async def test_confined_reader_suggests_corrections_for_typos(tmp_path):
 
 
 def lazy_imports(module: str) -> Iterator[str]:
-    """What the module's functions import."""
+    """Yield the modules that are imported inside the functions of `module`."""
     tree = ast.parse(Path(find_spec(module).origin).read_text())
     for function in (node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)):
         for node in ast.walk(function):

@@ -1,4 +1,4 @@
-"""Pulling from a registry that misbehaves: nothing unverified is ever used, and what came is not fetched again."""
+"""Tests pulls and pushes against a faulty registry: unverified data is never used, and downloaded data is not fetched again."""
 
 import asyncio
 import hashlib
@@ -35,7 +35,7 @@ USER_CREDENTIALS = Credentials(username="me", password="right")
 
 
 def random_layer(name: str, size: int = 300_000) -> bytes:
-    """A layer with one file of random bytes, which no compression makes small."""
+    """Return a layer with one file of random, incompressible bytes."""
     return layer({name: os.urandom(size)})
 
 
@@ -48,7 +48,7 @@ async def registry_and_client(**settings: Any) -> AsyncIterator[tuple[FakeRegist
 
 
 def assert_store_consistent(store: LocalImages) -> None:
-    """What must hold at any time: each blob is what its name says, and nothing half is left."""
+    """Assert that every blob matches its digest and that no temporary files remain."""
     for blob in store.components.layout.blobs.iterdir():
         assert hashlib.sha256(blob.read_bytes()).hexdigest() == blob.name
     assert not list(leftover_temp_files(store))
@@ -132,7 +132,7 @@ async def test_truncated_download_resumes_with_range_requests() -> None:
 
 
 def _truncating_fault(digest: str, times: int) -> Any:
-    """Sends half of what is asked for and ends."""
+    """Return a fault that sends only half of the requested bytes, for the first `times` requests."""
     left = [times]
 
     def fault(request: web.Request, data: bytes) -> web.StreamResponse | None:
@@ -213,7 +213,7 @@ async def test_local_digest_must_also_exist_in_the_requested_repository() -> Non
 
 
 async def test_stack_users_cannot_get_cluster_registry_digest_by_another_name() -> None:
-    """Nor while the registry that they name is away."""
+    """This holds even while the registry that they name is unreachable."""
     async with registry_and_client(insecure_registries=["127.0.0.0/8"]) as (registry, store, client):
         digest = registry.image("1", [random_layer("a")])["digest"]
         await pull(registry, store, client)
@@ -324,7 +324,7 @@ async def push(registry: FakeRegistry, client: Distribution) -> None:
 
 @pytest.mark.parametrize("whole", [True, False])
 async def test_upload_redirected_to_another_host_omits_credentials(whole: bool) -> None:
-    """By a redirect of the request that begins it, or by naming a place there."""
+    """The registry either redirects the initial POST or returns an upload location on the other host."""
     other = FakeRegistry()
     async with registry_and_client() as (registry, store, client), other.serve() as elsewhere:
         registry.image("1", [random_layer("a")])
@@ -453,7 +453,7 @@ async def test_concurrent_pulls_fetch_each_layer_once() -> None:
 
 
 async def _abort_pull(registry: FakeRegistry, store: LocalImages, client: Distribution, gate: asyncio.Event) -> str:
-    """Pull as far as the second layer's half; its digest."""
+    """Abort a pull partway through the second layer, and return that layer's digest."""
     registry.image("1", [random_layer("first"), random_layer("second", 4_000_000)])
     digest = registry.layers("1")[1]
     registry.faults.append(_stalling_fault(digest, gate))
@@ -488,7 +488,7 @@ async def test_aborted_pull_data_is_removed_after_a_day() -> None:
 
 
 def _stalling_fault(digest: str, gate: asyncio.Event) -> Any:
-    """Sends a half and then nothing, until the gate opens: from then on all is well."""
+    """Return a fault that sends half of the blob and stalls until `gate` is set. After that, requests succeed."""
 
     def fault(request: web.Request, data: bytes) -> web.StreamResponse | None:
         if gate.is_set() or not request.path.endswith(digest):

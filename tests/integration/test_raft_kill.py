@@ -1,5 +1,7 @@
-"""Three managers in processes of their own, over mutual TLS, all killed at once while they snapshot: what was acknowledged
-is there afterwards (another implementation lost 2,947 acknowledged writes to this)."""
+"""Tests that no acknowledged write is lost if three manager processes are killed together while they take snapshots.
+
+The managers communicate over mutual TLS. Another implementation lost 2,947 acknowledged writes in this scenario.
+"""
 
 import asyncio
 import json
@@ -103,7 +105,7 @@ class ManagerProcesses:
         return out.readline().strip()
 
     def kill_all(self) -> set[str]:
-        """At once; what they had acknowledged by then, as far as it was not read yet."""
+        """Kill all managers simultaneously, and return the acknowledged entries that had not been read from their output yet."""
         for process in self.running.values():
             process.send_signal(signal.SIGKILL)
         told: set[str] = set()
@@ -126,9 +128,10 @@ def manager_processes(folder: Path) -> Iterator[ManagerProcesses]:
 
 
 def write_then_kill(group: ManagerProcesses, life: str) -> set[str]:
-    """All write until each has told of some hundred entries; then all are killed. Returns what they had told.
+    """Let each manager acknowledge at least 150 writes, kill them all, and return the acknowledged entries.
 
-    They begin together: one that wrote before the others are members would fill its pipe, stand still, and let nobody in.
+    The managers start writing together. One that started before the others had joined would fill its pipe, block, and never admit
+    them.
     """
     leader = group.addresses.get("a", "")
     for id in ("a", "b", "c"):

@@ -1,4 +1,4 @@
-"""Containers of tasks from a manager on another node, by Docker's own client: whatever a client does with them there works here."""
+"""Tests using the Docker CLI on a manager to operate on task containers that run on another node."""
 
 import json
 import subprocess
@@ -87,7 +87,7 @@ def test_exec_forwards_stdin_and_eof_and_returns_exit_code(manager: Host) -> Non
         ["docker", "-H", manager.url, "exec", "web.1", "sh", "-c", "echo no >&2; exit 7"], capture_output=True
     )
     assert (failed.returncode, failed.stdout, failed.stderr) == (7, b"", b"no\n")
-    for _ in range(4):  # it ends before it has read all
+    for _ in range(4):  # the command exits before it has read all of its input
         enough = subprocess.run(
             ["docker", "-H", manager.url, "exec", "-i", "web.1", "sh", "-c", "read x; echo $x; exit 7"],
             input=bytes(text, "ascii") * 40,
@@ -186,7 +186,7 @@ def test_a_task_is_stopped_from_another_node(lab: ClusterLab, manager: Host) -> 
 
 
 def test_connections_close_when_client_is_killed(lab: ClusterLab, manager: Host) -> None:
-    """Neither of one that follows a log, nor of one whose command does not read what it is sent."""
+    """Covers a client that follows a log, and one whose command does not read its input."""
     followed = subprocess.Popen(["docker", "-H", manager.url, "logs", "-f", "web.1"], stdout=subprocess.PIPE)
     assert followed.stdout is not None
     assert followed.stdout.readline() == b"started\n"
@@ -203,7 +203,7 @@ def test_connections_close_when_client_is_killed(lab: ClusterLab, manager: Host)
 
 
 def peer_port_connections(lab: ClusterLab) -> list[str]:
-    """Those to the worker's port for other nodes, 7946."""
+    """Return the remote addresses of established connections to the worker's peer port, 7946."""
     tables = (lab.host("worker1").root / "proc/1/net" / name for name in ("tcp", "tcp6"))
     lines = [line.split() for table in tables for line in table.read_text().splitlines()[1:]]
     return [remote for _, local, remote, state, *_ in lines if (local[-5:], state) == (":1F0A", "01")]
@@ -261,7 +261,7 @@ def test_managers_reach_all_exposes_standalone_containers() -> None:
 
 
 def test_client_exits_when_remote_node_fails(lab: ClusterLab, manager: Host) -> None:
-    """Of its daemon, and of the whole host: also one that only waits, and one that goes on sending."""
+    """Covers the loss of the daemon and of the whole host, for both an idle client and one that keeps sending."""
     worker = lab.host("worker1")
     for end in (worker.kill_daemon, worker.kill):
         following = subprocess.Popen(["docker", "-H", manager.url, "logs", "-f", "web.1"], stdout=subprocess.PIPE)
@@ -289,7 +289,7 @@ def test_client_exits_when_remote_node_fails(lab: ClusterLab, manager: Host) -> 
 
 
 def _can_exec(manager: Host) -> bool:
-    """Until the node has told what became of the task before, that one is asked."""
+    """Return whether exec works. Requests go to the previous task until the node has reported that task's state."""
     with suppress(LabError):
         return manager.docker("exec", "web.1", "echo", "back") == "back\n"
     return False

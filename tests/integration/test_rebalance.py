@@ -1,4 +1,4 @@
-"""Rebalancing on real nodes: tasks move to one that has come, and its clients notice nothing."""
+"""Tests rebalancing on real nodes: tasks move to a node that becomes available."""
 
 import json
 import re
@@ -24,7 +24,7 @@ def made() -> Iterator[DaemonCluster]:
 
 
 def tasks_per_node(made: DaemonCluster, service: str) -> dict[str, int]:
-    """How many tasks of the service run on each node."""
+    """Return the number of the service's running tasks on each node."""
     tasks = made[0].ask("/tasks", filters={"service": [service], "desired-state": ["running"]})
     return Counter(task["NodeID"] for task in tasks if task["Status"]["State"] == "running")
 
@@ -68,7 +68,7 @@ def test_automatic_rebalance_moves_tasks_when_a_node_joins_or_returns() -> None:
         began = int(time.time())
 
         def assert_rebalanced(after: int) -> None:
-            """The manager's clock leaps over the time for which a node has to be there; any change of the swarm makes it look."""
+            """Advance the manager's clock past the time that a node must be up, and update the swarm to trigger a check."""
             cluster.until(lambda: call_host_api(manager, BALANCE)["UnderWay"], "tasks are about to move")
             manager.set_clock(after)
             manager.docker("swarm", "update", "--task-history-limit", str(after))

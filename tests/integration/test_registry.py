@@ -1,4 +1,4 @@
-"""Debian's docker-registry with the docker command line, docker-py and our own: push, pull, accounts, TLS, crashes."""
+"""Tests push, pull, credentials, TLS and crashes against Debian's docker-registry, with the Docker CLI, docker-py and the Shoal CLI."""
 
 import base64
 import hashlib
@@ -34,7 +34,7 @@ def registry(shoald: Daemon) -> Iterator[Path]:
 
 @pytest.fixture
 def clean(shoald: Daemon, registry: Path) -> Iterator[None]:
-    """Without images of the registry, before and after."""
+    """Remove all local images before and after the test."""
     _remove_all_images(shoald)
     yield
     _remove_all_images(shoald)
@@ -197,7 +197,7 @@ def test_mutual_tls_with_a_private_ca(tmp_path: Path) -> None:
 
 
 def _redirect_to_loopback(shoald: Daemon) -> None:
-    """The registry listens on 127.0.0.1; the address that is not loopback's leads there, too."""
+    """Redirect the non-loopback address to 127.0.0.1, where the registry listens."""
     rule = "add table ip t; add chain ip t o { type nat hook output priority -100; }; "
     rule += "add rule ip t o ip daddr 198.18.99.9 dnat to 127.0.0.1"
     run("ip", "netns", "exec", shoald.netns, "nft", rule)

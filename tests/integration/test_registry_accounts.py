@@ -1,4 +1,4 @@
-"""An account for a registry that the cluster keeps: services run on every node without one of their own."""
+"""Tests registry credentials stored in the cluster, which let services pull on every node without their own credentials."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""Amazon's own credential helper tells the cluster a registry's tokens, which expire."""
+"""Tests refreshing expiring registry tokens with Amazon's ECR credential helper."""
 
 from pathlib import Path
 
@@ -41,7 +41,7 @@ def test_tasks_start_after_expired_token_is_refreshed(tmp_path: Path, monkeypatc
         create = ("service", "create", "-d", "--no-resolve-image", "--constraint", "node.role==worker")
         manager.docker(*create, "--name", "app", IMAGE, *SLEEP)
         made.cluster.until(lambda: any("denied" in task.error for task in made.cluster.tasks("app")), "it is refused")
-        manager.kill_daemon("manager")  # a new leader asks the helper at once, else it does every 10 minutes
+        manager.kill_daemon("manager")  # a new leader runs the helper immediately, not after 10 minutes
         made.cluster.until_running("app", 1)
         assert [account["Trouble"] for account in call_host_api(manager, "/shoal/v1/cluster/accounts")] == [""]
         for host in made.hosts:

@@ -1,4 +1,4 @@
-"""`docker login` against a tiny registry in the daemon's namespace: basic and bearer, right and wrong passwords."""
+"""Tests `docker login` against a minimal registry in the daemon's namespace, with basic and bearer authentication."""
 
 import asyncio
 import base64
@@ -21,7 +21,7 @@ ADDRESS = "127.0.0.1:5000"
 
 @asynccontextmanager
 async def fake_registry(shoald: Daemon, kind: str) -> AsyncIterator[None]:
-    """Asks for authentication of this `kind`: basic, bearer, oauth (with identity tokens), "" for none or a word that nobody knows."""
+    """Run a registry that requires authentication of `kind`: basic, bearer, oauth (identity tokens), an unknown scheme, or "" for none."""
     wanted = {"bearer": "Bearer good", "oauth": "Bearer good", "": None}.get(kind, VALID_AUTHORIZATION)
 
     async def v2(request: web.Request) -> web.Response:

@@ -1,4 +1,4 @@
-"""The registry that each daemon serves: clients (docker, skopeo, buildah, our engine), accounts beyond loopback, crashes, full disks."""
+"""Tests the daemon's built-in registry: clients (docker, skopeo, buildah, Shoal), remote authentication, crashes and full disks."""
 
 import hashlib
 import json
@@ -27,7 +27,7 @@ EXTERNAL_PORT = 5443
 
 @pytest.fixture(scope="module")
 def shoald(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
-    """With a registry on loopback, and one beyond it for who has an account."""
+    """Run a daemon with an open registry on loopback and an authenticated one on its external address."""
     folder = tmp_path_factory.mktemp("registry")
     authority = CertificateAuthority(folder / "ca")
     with daemon(start=False) as made:
@@ -49,7 +49,7 @@ def shoald(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
 
 
 def registry_request(shoald: Daemon, path: str, *options: str) -> tuple[int, str]:
-    """Status and body of a request to the registry on loopback."""
+    """Send a request to the loopback registry, and return the status and body."""
     said = run(*shoald.inside("curl", "-sS", "-w", "\n%{http_code}", *options, f"http://{HOST}{path}"))
     body, _, status = said.rpartition("\n")
     return int(status), body
@@ -64,7 +64,7 @@ def skopeo(shoald: Daemon, *arguments: str, check: bool = True) -> str:
 
 
 def fsck(shoald: Daemon) -> dict[str, Any]:
-    """Every blob is what its name says, and every tag leads to a whole image. What the registry says that it takes."""
+    """Assert that every blob matches its digest and every tag resolves to a complete image. Return the registry's usage report."""
     for blob in (shoald.root / "images" / "blobs" / "sha256").iterdir():
         if len(blob.name) == 64:
             with blob.open("rb") as file:
@@ -79,7 +79,7 @@ def fsck(shoald: Daemon) -> dict[str, Any]:
 
 
 def _check_image(shoald: Daemon, repository: str, name: str) -> None:
-    """With all that it or its index names."""
+    """Assert that the manifest and everything that it references can be fetched."""
     status, manifest = registry_request(shoald, f"/v2/{repository}/manifests/{name}")
     assert status == 200, (repository, name, manifest)
     found = json.loads(manifest)
@@ -136,7 +136,7 @@ def test_skopeo_copies_lists_and_deletes(shoald: Daemon, tmp_path: Path) -> None
     assert json.loads(skopeo(shoald, "list-tags", "--tls-verify=false", there))["Tags"] == ["1", "docker", "zstd"]
     assert json.loads(skopeo(shoald, "inspect", "--tls-verify=false", f"{there}:docker"))["Name"] == f"{HOST}/sk"
     skopeo(shoald, "copy", "--src-tls-verify=false", f"{there}:zstd", f"oci:{tmp_path / 'out'}:1")
-    skopeo(shoald, "delete", "--tls-verify=false", f"{there}:1")  # by digest, which is that of "docker" too
+    skopeo(shoald, "delete", "--tls-verify=false", f"{there}:1")  # deletes by digest, which the "docker" tag shares
     assert json.loads(skopeo(shoald, "list-tags", "--tls-verify=false", there))["Tags"] == ["zstd"]
     fsck(shoald)
 
@@ -229,7 +229,7 @@ def _is_registry_up(shoald: Daemon) -> bool:
 
 
 def test_kills_during_push_and_gc_lose_no_acknowledged_data(shoald: Daemon, tmp_path: Path) -> None:
-    """What was answered is there and whole afterwards, whatever was under way."""
+    """Every acknowledged push must be intact afterwards, whatever operation was interrupted."""
     seed = int.from_bytes(os.urandom(4))
     rng = random.Random(seed)
     done = set[str]()
@@ -260,7 +260,7 @@ def test_kills_during_push_and_gc_lose_no_acknowledged_data(shoald: Daemon, tmp_
                 "Content-Type: application/json",
                 check=False,
             )
-        time.sleep(rng.random() * 0.4)  # the moment of the crash is what this test is about
+        time.sleep(rng.random() * 0.4)  # randomizes the moment of the crash
         shoald.kill()
         if pushing.wait(20) == 0:
             done.add(str(turn))
@@ -335,7 +335,7 @@ def test_pull_through_cache_serves_images_while_upstream_is_down(shoald: Daemon,
 
 
 def _is_fully_cached(shoald: Daemon, repository: str) -> bool:
-    """Whether this node holds all that the registry is to have of a repository."""
+    """Return whether the registry lists `repository` and this node holds all of the registry's blobs."""
     usage = json.loads(shoald.curl("/shoal/v1/registry/usage"))
     (node,) = usage["nodes"]
     return repository in {r["name"] for r in usage["repositories"]} and int(node["blobs"]) == int(usage["blobs"])

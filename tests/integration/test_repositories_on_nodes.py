@@ -1,4 +1,4 @@
-"""Repositories of restic that nodes keep, over real TLS: who may remove what, full disks, and nodes that missed something."""
+"""Tests restic repositories stored on nodes, over real TLS: delete permissions, full disks and catching up after an outage."""
 
 import os
 import shutil
@@ -53,7 +53,7 @@ class BackupNode:
 
 
 class BackupCluster:
-    """Nodes a and b keep a repository; c saves there, too."""
+    """Three nodes: a and b store the repository, and c also backs up to it."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder

@@ -1,4 +1,4 @@
-"""What managers get to know of a git repository: its project, and nothing of the machine that reads it."""
+"""Tests reading a compose project from a git repository without exposing files or variables of the host that reads it."""
 
 import asyncio
 from pathlib import Path
@@ -29,7 +29,7 @@ configs: {conf: {file: ../conf}}
 """
 
 
-# Lets in who has the key, and is a host that is known from the first time on, as a server with ssh does.
+# A fake `ssh` that accepts only the right key and trusts the host key on first use.
 FAKE_SSH_SCRIPT = """#!/bin/sh
 for last; do
     case $last in IdentityFile=*) key=${last#*=};; UserKnownHostsFile=*) hosts=${last#*=};; esac
@@ -42,7 +42,7 @@ exec sh -c "$last"
 
 
 class HttpRepository(GitRepository):
-    """Over HTTP, to who shows `authorization`."""
+    """A repository served over HTTP to clients that send `authorization`."""
 
     authorization = ""
 
@@ -149,7 +149,7 @@ async def test_ssh_key_authenticates_and_host_key_is_pinned(
 async def test_invalid_or_unsafe_projects_are_rejected(
     repository: HttpRepository, tmp_path: Path, text: str, sentence: str
 ) -> None:
-    """Among it files of the machine, whatever leads there."""
+    """This includes every kind of reference to files on the host."""
     (repository.folder / "link").symlink_to("/etc/passwd")
     repository.commit({"c.yaml": text})
     with pytest.raises(InvalidArgument) as caught:

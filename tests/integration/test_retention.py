@@ -1,4 +1,4 @@
-"""Old backups go from a real repository, and only those that a plan has made."""
+"""Tests that retention removes old backups from a real repository, and only those that a backup plan created."""
 
 import asyncio
 import os

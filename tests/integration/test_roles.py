@@ -1,4 +1,4 @@
-"""Users of the cluster at a node's API over TCP: who they are, and how long."""
+"""Tests user authentication and revocation on a node's TCP API."""
 
 import asyncio
 from pathlib import Path
@@ -41,7 +41,7 @@ async def test_token_identifies_the_caller(at: UserApi) -> None:
 
 
 async def test_user_and_client_certificates_are_accepted_but_not_node_ones(at: UserApi) -> None:
-    """A node's certificate comes from the same authority as a user's, and perhaps as that of who is as good as root."""
+    """Node certificates come from the same CA as user certificates, and possibly from the CA that grants root access."""
     contexts = {
         "alice": await at.certified("alice", "admin"),
         "client": at.context(at.authority.issue("client", use="client")),

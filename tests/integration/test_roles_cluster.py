@@ -1,4 +1,4 @@
-"""Users on a cluster of several managers: who is removed is out on all of them at once, and a manager that cannot know lets nobody in."""
+"""Tests users on several managers: removal takes effect on all of them immediately, and a partitioned manager admits no users."""
 
 import json
 import subprocess
@@ -20,7 +20,7 @@ from tests.harness.wait import until
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[ClusterLab]:
-    with TemporaryDirectory(dir="/var/tmp") as folder:  # hosts have a /tmp of their own
+    with TemporaryDirectory(dir="/var/tmp") as folder:  # lab hosts have their own /tmp
         authority = CertificateAuthority(Path(folder) / "pki")
         certificate, key = authority.issue("server", use="server")
         files = ("--tls-ca", str(authority.file), "--tls-cert", str(certificate), "--tls-key", str(key))
@@ -40,7 +40,7 @@ def _status(host: Host, token: str, path: str = "/info") -> str:
 
 @contextmanager
 def _event_stream(host: Host, token: str) -> Iterator[subprocess.Popen[str]]:
-    """Somebody who follows the events of a host."""
+    """Stream the host's events with `token`, and yield the client process."""
     before = json.loads(host.docker("info", "-f", "json"))["NEventsListener"]
     with subprocess.Popen(_curl_command(host, token, "/events"), stdout=subprocess.PIPE, text=True) as client:
         until(lambda: json.loads(host.docker("info", "-f", "json"))["NEventsListener"] > before, "it listens")
@@ -83,7 +83,7 @@ def test_stack_users_reach_only_their_own_containers_on_other_nodes(cluster: Clu
     own, theirs = (until(lambda: service_containers(other, f"{stack}_web"), "it runs")[0] for stack in ("shop", "blog"))  # noqa: B023
 
     def request_as_dora(path: str, body: str = "{}") -> tuple[str, str]:
-        """As she does on the first node."""
+        """Send a request to the first node as dora."""
         method = ("-H", "Content-Type: application/json", "-d", body) if body else ()
         done = subprocess.run(_curl_command(first, token, path, *method), capture_output=True, text=True, check=True)
         text, _, status = done.stdout.rpartition("\n")

@@ -1,6 +1,6 @@
-"""The docker command line, and ours, as users of a cluster: by contexts that `shoal user create` writes, against a real node.
+"""Tests roles with the Docker and Shoal CLIs against a real node, using the contexts that `shoal user create` writes.
 
-The node has no TLS files: its cluster certifies it.
+The node has no TLS files: the cluster's CA issues its certificate.
 """
 
 import json
@@ -47,7 +47,7 @@ secrets: {key: {file: ./key}}
 
 
 class NodeWithUsers:
-    """`folder` has the users' configurations."""
+    """A node and its users' CLI configurations, which are stored in `folder`."""
 
     def __init__(self, host: Daemon, folder: Path) -> None:
         self.host = host
@@ -60,7 +60,7 @@ class NodeWithUsers:
         }
 
     def run(self, *command: str, stdin: str | None = None) -> subprocess.CompletedProcess[str]:
-        """On the node's network."""
+        """Run a command in the node's network namespace."""
         return subprocess.run(
             self.host.inside(*command),
             capture_output=True,
@@ -73,13 +73,13 @@ class NodeWithUsers:
         )
 
     def shoal(self, *arguments: str) -> str:
-        """As root."""
+        """Run the Shoal CLI as root."""
         done = self.run(sys.executable, "-m", "shoal", "-H", self.host.url, *arguments)
         assert done.returncode == 0, done.stderr
         return done.stdout
 
     def user(self, name: str, role: str, *stacks: str) -> None:
-        """With a context of the same name, for both command lines."""
+        """Create a user, and import a context of the same name into both CLIs."""
         self.shoal("user", "create", name, "--role", role, *(word for stack in stacks for word in ("--stack", stack)))
         for command in (("docker",), (sys.executable, "-m", "shoal")):
             done = self.run(*command, "context", "import", name, f"{name}.dockercontext")
@@ -91,7 +91,7 @@ class NodeWithUsers:
         return done.stdout
 
     def refused(self, user: str, *arguments: str) -> str:
-        """The sentence."""
+        """Run a Docker command that must fail, and return its error output."""
         done = self.run("docker", "--context", user, *arguments)
         assert done.returncode != 0, done.stdout
         assert "Traceback" not in done.stderr
@@ -217,7 +217,7 @@ def test_view_role_is_read_only_and_sees_redacted_secrets(site: NodeWithUsers) -
 
 
 def test_deploy_role_cannot_exec_in_container_with_admin_only_mount(site: NodeWithUsers) -> None:
-    """An exec that an admin made there, too."""
+    """This includes an exec that an admin created in the container."""
     flags = (
         "-l",
         "com.docker.stack.namespace=shop",
@@ -286,7 +286,7 @@ def test_user_token_works_as_registry_password(site: NodeWithUsers) -> None:
     site.shoal("user", "rm", "eva")
 
     def inspect_distribution(image: str) -> tuple[str, str]:
-        """By the Engine API, whose node asks the registry on its loopback."""
+        """Inspect the image through the Engine API, which queries the registry on the node's loopback."""
         account = ("-k", "-g", "-H", f"Authorization: Bearer {tokens['alice']}")
         done = site.run(
             "curl", "-s", *account, "-w", "\n%{http_code}", f"https://127.0.0.1:2376/distribution/{image}/json"
@@ -321,12 +321,15 @@ asyncio.run(main(*json.load(sys.stdin)))
 
 
 def _create_user_header(site: NodeWithUsers, name: str, role: str, *more: str) -> str:
-    """A new user's header."""
+    """Create a user, and return the value of its Authorization header."""
     return f"Bearer {site.shoal('user', 'create', name, '--role', role, *more, '--token').strip()}"
 
 
 def _request_routes(site: NodeWithUsers, tokens: dict[str, str], asked: list[Any]) -> dict[str, tuple[int, str]]:
-    """`asked`: methods and paths, maybe with bodies. The answers' status and text are by "ROLE METHOD PATH"."""
+    """Send each request in `asked` (method, path, optional body) with each token.
+
+    Return the status and text keyed by "ROLE METHOD PATH".
+    """
     authority = site.folder / "ca.pem"
     authority.write_text(site.run("tar", "xOf", "alice.dockercontext", "tls/docker/ca.pem").stdout)
     wish = json.dumps(["https://127.0.0.1:2376", str(authority), tokens, asked])
@@ -337,7 +340,7 @@ def _request_routes(site: NodeWithUsers, tokens: dict[str, str], asked: list[Any
 
 
 def test_no_route_exposes_containers_or_networks_of_another_stack(site: NodeWithUsers) -> None:
-    """What the node itself answers, in the oldest and the newest version of the API; the managers' part is walked by unit tests."""
+    """Covers the node's own routes in the oldest and newest API versions. Unit tests cover the managers' routes."""
     for user, stack in (("alice", "shop"), ("bob", "blog")):
         site.docker(user, "stack", "deploy", "--detach=true", "-c", "compose.yaml", stack)
         site.host.docker("tag", "busybox", f"localhost:5000/{stack}/web")
@@ -399,7 +402,7 @@ def test_no_route_exposes_containers_or_networks_of_another_stack(site: NodeWith
 
 
 def test_every_route_enforces_the_role_table(site: NodeWithUsers) -> None:
-    """Without what would follow: each name is one that nothing has, and endless answers are left out."""
+    """The requests have no effect, because they name nonexistent objects. Streaming routes are skipped."""
     tokens = {role: _create_user_header(site, f"w-{role}", role) for role in (VIEW, METRICS)}
     tokens |= {DEPLOY: _create_user_header(site, "w-deploy", DEPLOY, "--stack", "none"), "": ""}
     routes = {
@@ -417,7 +420,7 @@ def test_every_route_enforces_the_role_table(site: NodeWithUsers) -> None:
 
 
 def test_role_table_lists_every_route() -> None:
-    """One that is missing would be for admins alone, without anybody having thought of it."""
+    """A missing route would become admin-only by accident."""
     parts = [MagicMock() for _ in range(8)]
     node = _route_keys([*local_only_routes(*parts), *_shared_routes(*parts[:3])])
     manager = [

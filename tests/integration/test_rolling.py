@@ -1,4 +1,7 @@
-"""Rolling updates of a published service under load from three hosts: nobody outside notices. More of it: tests/harness/rolling.py."""
+"""Tests that rolling updates of a published service drop no requests under load from three hosts.
+
+See tests/harness/rolling.py for longer runs.
+"""
 
 import time
 from collections.abc import Iterator
@@ -18,8 +21,8 @@ def lab() -> Iterator[ClusterLab]:
 
 
 def test_task_drain_waits_for_nodes_with_delayed_updates(lab: ClusterLab) -> None:
-    """One node hears of everything a third of a second after the tasks' node, by when a task that is stopped is gone."""
-    flags = ("--constraint", "node.hostname==worker1")  # the way to the tasks is not slow
+    """Cluster updates reach one node 300 ms after the tasks' node, which is long enough for a stopped task to exit."""
+    flags = ("--constraint", "node.hostname==worker1")  # keeps the tasks off the delayed node
     offsets = {host: host.log.stat().st_size for host in lab.hosts}  # losing a host logs the same warning
     lab.delay("manager1", "worker2", 300)
     try:
@@ -32,7 +35,7 @@ def test_task_drain_waits_for_nodes_with_delayed_updates(lab: ClusterLab) -> Non
 
 
 def test_lost_host_fails_requests_only_until_marked_down(lab: ClusterLab) -> None:
-    """Of those to the others. Known it is after 5 seconds of silence, and a little later everywhere."""
+    """The manager marks a host down after 5 seconds without a heartbeat, and the surviving hosts stop routing to it shortly afterward."""
     survivors, lost = lab.hosts[:2], lab.host("worker2")
     with web_service(lab, 3, "--replicas-max-per-node", "2", "--constraint", "node.role==worker"):
         with load(lab, PORT, patience=3, hosts=[host.ip for host in survivors]) as running:

@@ -1,4 +1,4 @@
-"""A host that has its default route from its router keeps it when it begins to forward."""
+"""Tests that a host keeps a default route learned from router advertisements after it enables IPv6 forwarding."""
 
 import socket
 import struct
@@ -23,11 +23,11 @@ def here() -> Iterator[Host]:
 
 
 def send_router_advertisement(here: Host) -> None:
-    """What a router sends to all nodes: its lifetime is 1,800 seconds."""
+    """Multicast a router advertisement with a lifetime of 1,800 seconds."""
     message = struct.pack(">BBHBBHII", 134, 0, 0, 64, 0, 1800, 0, 0)
 
     def send() -> None:
-        # Its own address may still be on trial.
+        # Sending fails while the router's address is still tentative (duplicate address detection).
         with suppress(OSError), socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6) as router:
             router.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, 255)
             router.sendto(message, ("ff02::1", 0, 0, socket.if_nametoindex("eth0")))

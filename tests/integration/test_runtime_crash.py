@@ -1,4 +1,4 @@
-"""A daemon that is killed at any moment of a container's life: its successor finds the truth, and nothing stays behind."""
+"""Kills the daemon at random points in a container's lifecycle and checks that the next daemon recovers the state and leaks nothing."""
 
 import asyncio
 import json
@@ -31,7 +31,7 @@ async def shop() -> AsyncIterator[RuntimeHarness]:
 
 
 def processes_mentioning(folder: Path) -> list[str]:
-    """Command lines that name `folder`."""
+    """Return the command lines of all processes that mention `folder`."""
     found = []
     for path in Path("/proc").glob("[0-9]*/cmdline"):
         try:
@@ -44,17 +44,17 @@ def processes_mentioning(folder: Path) -> list[str]:
 
 
 def run_child_and_kill(shop: RuntimeHarness, delay: float) -> None:
-    """Let a victim work for `delay` seconds, then kill it."""
+    """Run a child process that drives the runtime, and kill it after `delay` seconds."""
     argv = [sys.executable, "-m", "tests.harness.runtime_child", str(shop.folder), shop.settings.runtime]
     with warm.Popen(argv, cwd=REPO, stdout=subprocess.PIPE) as victim:
         assert victim.stdout is not None
         victim.stdout.readline()
-        time.sleep(delay)  # the moment of the kill is what is tried
+        time.sleep(delay)  # the test varies the time of the kill
         victim.send_signal(signal.SIGKILL)
 
 
 async def recover_and_delete(shop: RuntimeHarness) -> None:
-    """What the next daemon does."""
+    """Recover and delete the container, as a restarted daemon would."""
     runtime = ConmonRuntime(shop.settings)
     await runtime.start_up()
     async with asyncio.timeout(20):

@@ -1,4 +1,4 @@
-"""The lab's scenario on a real cluster of hosts: a dead leader and a dead worker, both silent, and all that must come right again."""
+"""Runs the lab's failure scenario on a real cluster: the leader and a worker die without warning, and the cluster must recover."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Jobs that run by a schedule, and when somebody says so: real containers, logs and exit codes."""
+"""Tests scheduled and on-demand job runs with real containers, logs and exit codes."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Secrets of every kind at work, and then looked for: on the disk, in logs, in the process list, in answers and errors."""
+"""Uses every kind of secret, then searches for leaks on disk, in logs, in the process list, and in API responses and errors."""
 
 import base64
 import json
@@ -34,12 +34,12 @@ SCANNED_API_PATHS = (
 
 
 def secret_marker(place: str) -> str:
-    """A value that is nowhere by chance."""
+    """Return a distinctive secret value for `place` that cannot occur by chance."""
     return f"mark{place.replace('-', '')}0f5b1c7e"
 
 
 def encoded_forms(value: str) -> Iterator[str]:
-    """The value as it is, and within whatever was encoded by Base64."""
+    """Yield the plain value, then its Base64 encoding at each of the three possible alignments."""
     yield value
     for before in range(3):
         encoded = base64.b64encode(b"x" * before + value.encode()).decode()
@@ -48,7 +48,7 @@ def encoded_forms(value: str) -> Iterator[str]:
 
 @pytest.fixture
 def shoald(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
-    """With a registry for who has an account, and a cache of one that is away."""
+    """Run a daemon with a password-protected registry and a pull-through cache for an unreachable upstream."""
     folder = tmp_path_factory.mktemp("registry")
     authority = CertificateAuthority(folder / "ca")
     with daemon(start=False) as made:
@@ -136,7 +136,7 @@ def test_secrets_never_leak_to_disk_logs_or_api(
 
 
 def _grep_patterns(place: Path, patterns: Path) -> str:
-    """Where in the file, or below the folder, one of the patterns is."""
+    """Return grep's matches for the patterns in a file or directory tree."""
     found = unique_files(place) if place.is_dir() else [place]
     return run("grep", "-aoFHf", str(patterns), os.devnull, *map(str, found), check=False)
 
@@ -159,7 +159,7 @@ def test_build_secret_stays_in_memory_while_in_use(shoald: Daemon, tmp_path: Pat
 
 
 def _use_secrets(shoald: Daemon, services: Services, folder: Path) -> list[str]:
-    """Put a secret wherever one may be given, and work with it. What was said meanwhile."""
+    """Use secrets for registry logins, a service, builds and a cached pull, and return the commands' output."""
     place, own = f"{shoald.address}:5443", ("--config", str(folder / "docker"))
     image = f"{place}/app:1"
     said = [shoald.docker(*own, "login", "-u", "me", "--password-stdin", place, stdin=secret_marker("login"))]
@@ -206,7 +206,7 @@ def _use_secrets(shoald: Daemon, services: Services, folder: Path) -> list[str]:
 
 
 def _fetch_with_credentials(shoald: Daemon, folder: Path) -> list[str]:
-    """Let the daemon fetch what lies behind addresses with accounts, by a proxy with an account, and from git with a token."""
+    """Build and import with credentials in URLs, proxy settings and a Git token, and return the commands' output."""
 
     def url_with_credentials(place: str, port: int = 8099) -> str:
         return f"http://me:{secret_marker(place)}@127.0.0.1:{port}"
@@ -236,7 +236,7 @@ def _fetch_with_credentials(shoald: Daemon, folder: Path) -> list[str]:
 
 
 def _deploy_with_secrets(shoald: Daemon, services: Services, folder: Path) -> list[str]:
-    """A compose project with secrets from its variables and from a file, twice: so it has revisions."""
+    """Deploy a compose project with secrets from a variable and a file, twice to create revisions, and return the output."""
     project = folder / "shop"
     project.mkdir()
     (project / ".env").write_text(f"VALUE={secret_marker('stack')}\n")
@@ -256,7 +256,7 @@ def _deploy_with_secrets(shoald: Daemon, services: Services, folder: Path) -> li
 
 
 def _join_and_check_node(shoald: Daemon, token: str, values: list[str]) -> str:
-    """Another node joins, and forgets by what."""
+    """Join a second node, check that no secret is on its disk or in its log, and return the join command's output."""
     with daemon(beside=shoald) as other:
         said = other.docker("swarm", "join", "--token", token, f"{shoald.address}:2377")
         node = other.docker("info", "-f", "{{.Swarm.NodeID}}").strip()
@@ -281,7 +281,7 @@ def test_container_environment_is_not_in_process_list(shoald: Daemon) -> None:
 
 def test_cluster_key_rotation_keeps_secrets_and_join_tokens(shoald: Daemon) -> None:
     def stored_keys() -> tuple[str, list[str]]:
-        """The cluster's key and the others that the node holds, as they lie on its disk."""
+        """Return the current cluster key and the other keys stored on the node's disk."""
         keys = json.loads((shoald.root / "swarm" / "identity.json").read_bytes())["keys"]
         return keys["cluster"], keys.get("others", [])
 

@@ -1,4 +1,4 @@
-"""What containers of tasks have beyond Docker's services, as the container itself sees it."""
+"""Tests the container options that Shoal's services support beyond Swarm's, as observed from inside the container."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""Services through bad days: managers and daemons that die at any moment, drained nodes, hanging and crashing tasks."""
+"""Tests services under failures: manager and daemon crashes, drained nodes, and tasks that hang or crash."""
 
 import os
 import random
@@ -34,7 +34,7 @@ def test_daemon_killed_while_scaling_converges_without_leaks(services: Services)
     for _ in range(8):
         replicas = dice.randrange(0, 8)
         services.daemon.docker("service", "scale", "--detach", f"web={replicas}")
-        time.sleep(dice.uniform(0, 0.6))  # the moment of the kill is what this test varies
+        time.sleep(dice.uniform(0, 0.6))  # the test varies the time of the kill
         services.daemon.kill()
         services.daemon.start()
         services.until_running("web", replicas)

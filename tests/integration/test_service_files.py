@@ -1,4 +1,4 @@
-"""Secrets and configs of services: files in the container, rotated by new versions, in memory only."""
+"""Tests that a service's secrets and configs appear as files in the container, can be rotated, and are held only in memory."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""Services on the network: published ports balanced over tasks, names, host-mode ports, networks between services."""
+"""Tests service networking: load-balanced published ports, DNS names, host-mode ports and networks between services."""
 
 import subprocess
 from collections import Counter
@@ -7,7 +7,7 @@ from tests.harness.services import WEB, Services
 from tests.harness.visitor import continuous_requests
 from tests.harness.wait import until
 
-# Answers with its version; told to stop, it first finishes what has come in.
+# Serves its version, and finishes in-flight requests before it exits on SIGTERM.
 GRACEFUL_WEB_COMMAND = (
     "sh", "-c", 'trap "sleep .3; exit" TERM; mkdir /www; echo $V >/www/index.html; httpd -f -p 80 -h /www & wait; wait',
 )  # fmt: skip

@@ -1,4 +1,4 @@
-"""Services by the docker command line: their whole life on one node."""
+"""Tests the service lifecycle on a single node with the Docker CLI."""
 
 import json
 import os
@@ -120,7 +120,7 @@ def test_a_failing_update_pauses(services: Services) -> None:
     old = {task["ID"] for task in services.until_running("web", 3)}
     services.update("web", "--args", "false")
     services.until_update("web", "paused")
-    left = {task["ID"] for task in services.running("web")}  # also the new one, which is tried again and again
+    left = {task["ID"] for task in services.running("web")}  # may include the crash-looping new task
     assert 0 < len(left & old) < 3
 
 

@@ -1,4 +1,4 @@
-"""Five hosts and one upstream: each blob is fetched from it once, whoever dies; and each part may be missing."""
+"""Tests peer-to-peer blob sharing on five hosts: each blob is fetched from upstream once, and pulls survive the loss of any component."""
 
 import base64
 import hashlib
@@ -33,7 +33,7 @@ def lab() -> Iterator[ClusterLab]:
 
 
 def peer_addresses(host: Host) -> list[str]:
-    """Where the managers know the nodes to serve blobs; empty texts where they do not."""
+    """Return each node's peer address as the managers know it, or "" if it has none."""
     return [node["Description"].get("Peers", "") for node in call_host_api(host, "/nodes")]
 
 
@@ -51,13 +51,13 @@ def private(lab: ClusterLab) -> Iterator[Upstream]:
 
 @pytest.fixture(scope="module")
 def good() -> set[tuple[int, ...]]:
-    """Files of blobs that were found good; one that is written to afterwards is another one."""
+    """Remember verified blob files by inode, size and timestamps, so that only new or modified ones are hashed."""
     return set()
 
 
 @pytest.fixture(autouse=True)
 def whole(lab: ClusterLab, registry: Upstream, good: set[tuple[int, ...]]) -> Iterator[None]:
-    """Every test finds all in order, and leaves only good blobs behind."""
+    """Restore the lab after each test, and verify that every stored blob matches its digest."""
     yield
     restore_hosts(lab)
     registry.forget()
@@ -95,10 +95,10 @@ def blob_directory(host: Host) -> Path:
 
 
 def partial_bytes(host: Host) -> int:
-    """Bytes of blobs that are still arriving at a host."""
+    """Return the total size in bytes of the host's partial blob downloads."""
     size = 0
     for part in (host.root / "var/lib/shoal/images/parts").iterdir():
-        with suppress(FileNotFoundError):  # it is whole by now
+        with suppress(FileNotFoundError):  # the download just finished
             size += part.stat().st_size
     return size
 
@@ -218,7 +218,7 @@ def test_another_leader_hears_anew_who_holds_what(lab: ClusterLab, registry: Ups
     assert held.exists()
 
     def can_pull_from_peer() -> bool:
-        """Whether a node gets the manifest, which the upstream would not count, from another one."""
+        """Return whether a node can pull the image from a peer while the upstream is stopped."""
         registry.stop()
         try:
             return not pull_error(lab.host("worker2"), f"led@sha256:{held.name}")

@@ -1,4 +1,4 @@
-"""People who sign in by an OpenID Connect provider: who gets in, as what, and who is out again."""
+"""Tests login through an OpenID Connect provider: authentication, mapping of groups to roles, and revocation."""
 
 import asyncio
 import base64
@@ -46,13 +46,13 @@ async def at(tmp_path: Path, there: FakeOidcProvider) -> AsyncIterator[UserApi]:
 
 
 class Browser:
-    """What the page and `shoal login` do."""
+    """Performs the client side of the login flow, as the dashboard and `shoal login` do."""
 
     def __init__(self, session: ClientSession) -> None:
         self.session = session
 
     async def code(self, nonce: str = "n1") -> str:
-        """What the provider sends back for a browser that has been there."""
+        """Visit the provider and return the authorization code from its redirect."""
         async with self.session.get(SIGN_IN_PATH) as answer:
             address = (await answer.json())["address"]
         challenge = base64.urlsafe_b64encode(hashlib.sha256(PKCE_VERIFIER.encode()).digest()).decode().rstrip("=")
@@ -159,7 +159,7 @@ async def test_user_removed_from_group_loses_its_role(
 
 
 async def _has_refreshed_twice(use: Callable[[], Awaitable[Any]], there: FakeOidcProvider, before: int) -> bool:
-    """Tokens for the next renewal change with each."""
+    """Make a request and return whether the session was refreshed at least twice, which requires the rotated refresh token."""
     await use()
     return there.refreshed > before + 1
 

@@ -1,4 +1,4 @@
-"""`stack deploy` of a compose file, by Docker's client and by ours."""
+"""Tests `stack deploy` of a compose file with the Docker CLI and the Shoal CLI."""
 
 from pathlib import Path
 
@@ -125,7 +125,7 @@ def test_stack_applies_compose_options_that_swarm_ignores(services: Services, tm
 def test_a_stack_is_deployed_changed_and_removed(
     services: Services, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By Docker's client and by ours in turn: neither finds anything new in what the other deployed."""
+    """The Docker CLI and the Shoal CLI take turns, and neither detects changes in what the other deployed."""
     (tmp_path / "stack.yml").write_text(COMPOSE)
     (tmp_path / "greeting").write_text("hello ")
     (tmp_path / "extra").write_text("from the stack")

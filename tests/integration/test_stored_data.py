@@ -1,4 +1,6 @@
-"""What released versions stored is there, whole, with this one: tests/data/ holds a node's root folder and a backup of each release."""
+"""Tests that this version reads all data written by released versions. tests/data/ holds a node's root directory and a backup
+from each release.
+"""
 
 import io
 import json
@@ -22,7 +24,7 @@ RELEASES = sorted(path.name.removeprefix("backup-") for path in DATA.glob("backu
 
 @pytest.fixture(scope="module", params=RELEASES)
 def hosts(request: pytest.FixtureRequest) -> Iterator[tuple[Host, Host]]:
-    """One with the stored folder, a fresh one with the backup at /tmp/backup."""
+    """Provide two hosts: one started from the stored root directory, and a fresh one with the backup at /tmp/backup."""
     with tarfile.open(DATA / f"root-{request.param}.tar.xz") as files:
         written_at = int(max(member.mtime for member in files))
     with lab_at_time(written_at + 60, managers=2, workers=0, disk=1 << 28) as made:
@@ -71,7 +73,7 @@ def test_images_volumes_and_build_cache_from_released_version_are_usable(hosts: 
     assert {"tiny:latest", "committed:latest", "localhost:5000/built:1"} <= tags
     assert host.docker("volume", "inspect", "-f", "{{.Labels.kept}}", "data") == "yes\n"
     host.docker("rmi", "localhost:5000/built:1")
-    host.docker("pull", "localhost:5000/built:1")  # from the registry, whose blobs were stored too
+    host.docker("pull", "localhost:5000/built:1")  # the registry's blobs were stored too
     assert host.docker("image", "inspect", "-f", "{{.Config.Labels.built}}", "localhost:5000/built:1") == "yes\n"
     made = make_build_context("FROM tiny\nCOPY note /note\nLABEL built=yes\n")
     curl = ["curl", "-sS", "--fail", "--unix-socket", host.url[7:], "--data-binary", "@-", "http://d/build?t=again"]

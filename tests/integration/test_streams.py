@@ -1,4 +1,4 @@
-"""Attach, exec, logs, stats, top and resize, by the docker command line, docker-py and plain HTTP."""
+"""Tests attach, exec, logs, stats, top and resize with the Docker CLI, docker-py and plain HTTP."""
 
 import asyncio
 import hashlib
@@ -27,7 +27,7 @@ TICKER_SCRIPT = "i=0; while :; do i=$((i+1)); echo tick $i; sleep 0.05; done"
 
 @pytest.fixture
 def ticking(shoald: Daemon) -> Iterator[str]:
-    """A container that writes a line twenty times a second."""
+    """Run a container that writes 20 lines per second."""
     name = f"ticking-{os.urandom(3).hex()}"
     shoald.launch(name, "sh", "-c", TICKER_SCRIPT)
     until(lambda: api.request_raw(shoald.socket, f"/containers/{name}/logs?stdout=1&tail=1")[1], "the first line")
@@ -36,7 +36,7 @@ def ticking(shoald: Daemon) -> Iterator[str]:
 
 
 def request(shoald: Daemon, path: str, *options: str, method: str = "GET") -> tuple[int, Any]:
-    """Status and JSON of an API call; `options` are curl's."""
+    """Return the status and JSON body of an API call. `options` are passed to curl."""
     if options:
         body, _, status = shoald.curl(path, "-w", "\n%{http_code}", *options).rpartition("\n")
     else:
@@ -45,7 +45,7 @@ def request(shoald: Daemon, path: str, *options: str, method: str = "GET") -> tu
 
 
 class Terminal:
-    """A program on a terminal of its own."""
+    """Runs a process on its own pseudo-terminal."""
 
     def __init__(self, *argv: str) -> None:
         self.pid, self.fd = pty.fork()
@@ -54,7 +54,7 @@ class Terminal:
         self.output = b""
 
     def expect(self, text: bytes, timeout: float = 20) -> None:
-        """Read until `text` comes after what was read before."""
+        """Read until `text` appears in the new output."""
         start, deadline = len(self.output), time.monotonic() + timeout * load_factor()
         while text not in self.output[start:]:
             assert time.monotonic() < deadline, f"no {text!r} in {self.output!r}"
@@ -120,7 +120,7 @@ def test_detaching_leaves_container_running(shoald: Daemon) -> None:
     again.type(b"echo it is $((1+1))\n")
     again.expect(b"it is 2")
     again.type(b"\x18x")
-    again.exit_code()  # docker's own business: it calls the escape sequence an error here, but not in `run`
+    again.exit_code()  # ignored: the Docker CLI treats detaching as an error here, unlike in `run`
     last = docker_on_terminal(shoald, "attach", "left")
     last.type(b"exit 5\n")
     last.expect(b"exit 5")
@@ -208,7 +208,7 @@ def test_exec_detached_and_inspected(shoald: Daemon, ticking: str) -> None:
     start = (f"/exec/{made}/start", "-X", "POST", "-H", "Content-Type: application/json", "-d")
     status, answer = request(shoald, *start, '{"Detach": true}')
     assert (status, "has already run" in answer["message"]) == (409, True)
-    # One who stays attached has the answer's head by then, as `docker compose watch` expects it.
+    # An attached client has already received the response headers, as `docker compose watch` expects, so the error arrives on the stream.
     said = shoald.curl(*start, "{}", "-w", "%{http_code}")
     assert said.startswith("\2\0\0\0")
     assert said.endswith("has already run\n200")
@@ -384,7 +384,7 @@ def test_syslog_driver_delivers_every_line_and_keeps_docker_logs(shoald: Daemon,
         shoald.start()
         shoald.docker("exec", "sent", "touch", "/go")
         after = list(iter(lambda: receive_lines(1)[0], "9"))
-        # What was under way when the daemon was killed may come twice.
+        # Lines that were in flight when the daemon was killed may be delivered twice.
         assert list(dict.fromkeys(["1", "2", "3", "4", "5", *after])) == [str(number) for number in range(1, 9)]
         assert shoald.docker("logs", "sent").split() == [str(number) for number in range(1, 10)]
         shoald.discard("sent")
@@ -400,7 +400,7 @@ def test_api_serves_requests_over_http2(shoald: Daemon, ticking: str) -> None:
     assert http2_request("/v1.50/nothing", "-w", " %{http_code}") == '{"message":"page not found"} 404'
     archive = shoald.folder / "image.tar"
     http2_request("/images/busybox/get", "-o", str(archive))
-    # The second one tells no length beforehand.
+    # The second upload has no Content-Length.
     for options in (("--data-binary", f"@{archive}"), ("-T", "-")):
         with archive.open("rb") as file:
             sent = subprocess.check_output([*curl, "-X", "POST", *options, "http://d/images/load"], stdin=file)
@@ -413,6 +413,6 @@ def test_api_serves_requests_over_http2(shoald: Daemon, ticking: str) -> None:
     followed = f"http://d/containers/{ticking}/logs?stdout=1&follow=1"
     with subprocess.Popen([*curl, "-N", followed], stdout=subprocess.PIPE) as following:
         assert following.stdout is not None
-        assert b"tick" in following.stdout.read(13)  # the frame's head has eight bytes
+        assert b"tick" in following.stdout.read(13)  # the frame header is 8 bytes
         following.kill()
     assert "Traceback" not in shoald.log.read_text()

@@ -1,4 +1,4 @@
-"""Attach, exec and logs as docker-py and aiodocker do them."""
+"""Tests attach, exec and logs with docker-py and aiodocker."""
 
 import asyncio
 from collections.abc import Iterator
@@ -22,7 +22,7 @@ def client(shoald: Daemon) -> Iterator[Any]:
 
 @pytest.fixture
 def cat(client: Any) -> Iterator[Any]:
-    """A container that gives back what it gets."""
+    """Run a container that echoes its stdin."""
     container = client.containers.run("busybox", ["cat"], detach=True, stdin_open=True)
     yield container
     container.remove(force=True)

@@ -1,4 +1,4 @@
-"""The node as a whole: ping, versions, info, events and disk usage, as clients see them."""
+"""Tests the system endpoints from a client's perspective: ping, version, info, events and disk usage."""
 
 import json
 import os
@@ -94,7 +94,7 @@ def test_info_describes_this_machine(shoald: Daemon) -> None:
 
 @pytest.fixture(scope="module")
 def history(shoald: Daemon) -> tuple[int, int]:
-    """The time in nanoseconds before and after a short life of one of each kind."""
+    """Create and remove one object of each kind, and return the start and end times in nanoseconds."""
     since = time.time_ns()
     shoald.docker("network", "create", "net")
     shoald.docker("volume", "create", "vol")
@@ -238,7 +238,7 @@ def test_disk_usage_adds_up(shoald: Daemon) -> None:
     )
     assert set(old) == {"LayersSize", "Images", "Containers", "Volumes", "BuildCache"}
     assert set(verbose) == {"ImageUsage", "ContainerUsage", "VolumeUsage", "BuildCacheUsage"}
-    assert set(new) == set(old) | set(verbose)  # docker-py speaks the newest version, and reads the old fields
+    assert set(new) == set(old) | set(verbose)  # docker-py uses the newest version but reads the old fields
     total = {"ActiveCount": 0, "TotalCount": 1, "TotalSize": container["SizeRw"], "Reclaimable": container["SizeRw"]}
     assert new["ContainerUsage"] == total
     assert new["ImageUsage"] == {"ActiveCount": 1, "TotalCount": 1, "TotalSize": image["Size"], "Reclaimable": 0}

@@ -1,4 +1,4 @@
-"""`shoal web trust` with the real certutil and update-ca-certificates, on stores that are made here."""
+"""Tests `shoal web trust` with the real certutil and update-ca-certificates against temporary trust stores."""
 
 import json
 import os
@@ -38,7 +38,7 @@ def daemon(tmp_path: Path) -> Iterator[FakeDaemon]:
 
 @pytest.fixture
 def home(tmp_path: Path) -> Path:
-    """With a browser's database at each place, and folders that take the places of the system's."""
+    """Create a home directory with an NSS database in each browser location, plus stand-ins for the system trust directories."""
     for place in NSS_DATABASE_PATHS:
         create_nss_database(tmp_path / place, "--empty-password")
     (tmp_path / "snap/chromium/current").symlink_to("12")
@@ -68,7 +68,7 @@ def serve_ca_certificate(daemon: FakeDaemon, pem: str) -> str:
 
 
 def run_web_trust(daemon: FakeDaemon, home: Path, *words: str) -> tuple[int, list[str]]:
-    """The exit code, and what was done with each store."""
+    """Run `shoal web trust` in a private mount namespace, and return the exit code and each store's status."""
     mounts = "; ".join(f"mount --bind {home / name} {place}" for name, place in SYSTEM_TRUST_DIRS.items())
     shell = f'{mounts}; mount --bind /dev/null /etc/ca-certificates.conf; exec "$@"'
     command = [sys.executable, "-m", "shoal", "-H", daemon.url, "web", "trust", "--json", *words]
@@ -112,7 +112,7 @@ def test_password_protected_store_reports_manual_steps(daemon: FakeDaemon, home:
 
 @pytest.fixture
 def everybodys() -> Iterator[Path]:
-    """A folder that other users reach; those of pytest are root's alone."""
+    """Provide a directory that other users can access, since pytest's directories are private to root."""
     with TemporaryDirectory(prefix="shoal-", dir="/dev/shm") as folder:
         os.chmod(folder, 0o755)
         yield Path(folder)
@@ -148,7 +148,7 @@ def test_nss_databases_stay_owned_by_user_under_sudo(everybodys: Path, monkeypat
 def test_system_trust_store_on_other_distributions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, folder: str, command: str, ending: str
 ) -> None:
-    """By their documentation: their folder, then their command."""
+    """Follows each distribution's documented procedure: write to its anchor directory, then run its update command."""
     place, program, pem = tmp_path / folder, tmp_path / command, make_root_ca().certificate
     place.mkdir(parents=True)
     program.write_text(f"#!/bin/sh\nls {place} >{tmp_path}/seen\n")

@@ -1,4 +1,4 @@
-"""`shoal up` and its kin on one daemon: one file is built, pushed, deployed, followed, planned, rolled back and taken down."""
+"""Tests `shoal up` and related commands on one daemon: build, push, deploy, logs, plan, rollback and down."""
 
 import os
 import signal
@@ -91,7 +91,7 @@ def shoald() -> Iterator[Daemon]:
 
 
 class ComposeProject:
-    """`shoal` in a folder named shop, with a compose file."""
+    """Runs `shoal` in a compose project directory named shop."""
 
     def __init__(self, services: Services, path: Path) -> None:
         self.services, self.path = services, path / "shop"
@@ -112,7 +112,7 @@ class ComposeProject:
         )  # fmt: skip
 
     def shoal(self, *words: str, code: int = 0) -> str:
-        """Its output; the rest of what it says where the exit code is another one."""
+        """Run `shoal`, assert that it exits with `code`, and return its stdout, or its stderr if stdout is empty."""
         process = self.start(*words)
         out, err = process.communicate(timeout=100)
         assert process.returncode == code, out + err
@@ -124,7 +124,7 @@ class ComposeProject:
 
 @pytest.fixture
 def folder(services: Services, tmp_path: Path) -> Iterator[ComposeProject]:
-    """What it builds is gone afterwards."""
+    """Provide a project directory, and remove its services, images, build cache and volumes afterward."""
     yield ComposeProject(services, tmp_path)
     services.remove_all()
     services.daemon.ask("/images/prune", "POST", filters={"dangling": ["false"], "label": ["of=shop"]})
@@ -189,7 +189,7 @@ def test_project_lifecycle_up_plan_update_rollback_down(folder: ComposeProject) 
 
 
 def test_build_uses_another_service_image_as_context(folder: ComposeProject) -> None:
-    """And with a folder beside, and with an SSH agent."""
+    """The build also uses an additional context directory and an SSH agent."""
     folder.write("compose.yaml", ADDITIONAL_CONTEXTS_COMPOSE)
     (folder.path / "beside").mkdir()
     folder.write("beside/note", "from beside")
@@ -280,7 +280,7 @@ def test_data_outside_named_volumes_persists_as_in_docker_compose(folder: Compos
         return services.exec(task, "hostname")
 
     def preserved_directories() -> tuple[str, ...]:
-        """What its present task found when it started."""
+        """Return the directories in which the current task found earlier data at startup."""
         [task] = services.running("shop_db")
         id = task["Status"]["ContainerStatus"]["ContainerID"]
         log = services.daemon.docker("logs", id)
@@ -378,7 +378,7 @@ def test_all_compose_errors_are_reported_together_before_building(folder: Compos
 
 
 def test_service_moves_to_new_network_that_reuses_subnet(folder: ComposeProject) -> None:
-    """A new network has the subnet of the one before it, on which the service's last tasks were."""
+    """Each new network reuses the subnet of the previous one, to which the service's old tasks were attached."""
     for name in ("one", "two", "one"):
         service = f"{{image: busybox, command: sleep 99, stop_signal: KILL, networks: [{name}]}}"
         folder.write("compose.yaml", f"services: {{web: {service}}}\nnetworks: {{{name}: {{}}}}")

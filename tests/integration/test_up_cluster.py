@@ -1,4 +1,4 @@
-"""`shoal up` and `shoal down -v` on a cluster whose hosts come and go: every node has the image, and no volume is forgotten."""
+"""Tests `shoal up` and `shoal down -v` on a cluster with failing hosts: every node gets the image, and every volume is removed."""
 
 from collections.abc import Iterator
 from pathlib import Path

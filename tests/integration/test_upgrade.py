@@ -1,4 +1,7 @@
-"""A cluster goes over to a later version host by host, and nobody notices: one that says more, and knows a field more."""
+"""Tests that a host-by-host upgrade disturbs no task.
+
+The simulated newer version sends extra message types and has an extra spec field.
+"""
 
 import json
 import shutil
@@ -18,7 +21,7 @@ from tests.harness.wait import until
 
 INSPECT_SERVICE_COMMAND = ("curl", "-sS", "--unix-socket", "/run/shoal/shoal.sock", "http://shoal/services/web")
 _SERVICE_SPEC_HEADER = "class ServiceSpec(Spec, frozen=True, kw_only=True):\n"
-NEWER_VERSION_PATCHES = {  # what the later version has at the end of its modules
+NEWER_VERSION_PATCHES = {  # code that the newer version appends to each module
     "common/wire.py": """
 class Mood(Message, frozen=True, kw_only=True):
     good: bool = True
@@ -63,7 +66,7 @@ def heartbeat(state):
 
 def write_newer_version(folder: Path) -> None:
     for part in ("shoal", "manager", "worker", "common", "cli"):
-        shutil.copytree(REPO / part, folder / part)  # with what Python has compiled: most of it stays true
+        shutil.copytree(REPO / part, folder / part)  # includes the bytecode cache, which mostly stays valid
     for name, more in NEWER_VERSION_PATCHES.items():
         with (folder / name).open("a") as module:
             module.write(more)
@@ -83,7 +86,7 @@ def upgrade(host: Host) -> None:
 
 
 def update_service(manager: Host, **fields: Any) -> None:
-    """On a busy machine who leads may change at any time: then again."""
+    """Update the service through `manager`, with retries because leadership can change at any time on a busy machine."""
 
     def try_update() -> bool:
         with suppress(RequestNotSent, OutcomeUnknown):
@@ -100,7 +103,7 @@ def update_service(manager: Host, **fields: Any) -> None:
 @pytest.mark.slow
 def test_a_cluster_is_upgraded_host_by_host() -> None:
     with lab(managers=3, workers=1) as made:
-        # A daemon that starts on a busy machine may take longer than the grace that nodes have by default.
+        # On a busy machine, a daemon restart can take longer than the default heartbeat grace period.
         made.cluster.ask("swarm", "update", "--dispatcher-heartbeat", "120s")
         made.cluster.ask("service", "create", "--detach", "--no-resolve-image", "--name", "web", "--replicas", "8",
                          "busybox", *SLEEP)  # fmt: skip

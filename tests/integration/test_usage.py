@@ -1,4 +1,4 @@
-"""What services used stays known: over starts of the managers, and by whichever of them is asked."""
+"""Tests that the resource usage history of services survives manager restarts and is available from every manager."""
 
 import json
 import shutil
@@ -22,7 +22,7 @@ def cluster() -> Iterator[DaemonCluster]:
 
 
 def usage_points(daemon: Daemon) -> list[Any]:
-    """Of the service; none while a manager does not answer."""
+    """Return the service's usage samples, or an empty list while any manager is unreachable."""
     found = {} if daemon.refusal(USAGE_HISTORY_PATH) else daemon.ask(USAGE_HISTORY_PATH)
     return found["Services"][0]["Points"] if found and not found["Missing"] else []
 
@@ -33,7 +33,7 @@ def test_every_manager_serves_usage_history_across_restarts(cluster: DaemonClust
     first.ask("/services/create", "POST", body={"Name": "web", "TaskTemplate": spec, "Mode": {"Global": {}}})
     running = {"service": ["web"], "desired-state": ["running"]}
     until(lambda: [t["Status"]["State"] for t in first.ask("/tasks", filters=running)] == ["running"] * 2, "both run")
-    for one in cluster.daemons:  # a node tells soon after its start, and then every 5 minutes
+    for one in cluster.daemons:  # nodes report soon after startup, then every 5 minutes
         one.stop()
         shutil.rmtree(one.root / "usage", ignore_errors=True)
     for one in cluster.daemons:
@@ -48,7 +48,8 @@ def test_every_manager_serves_usage_history_across_restarts(cluster: DaemonClust
 
     for one in cluster.daemons:
         one.stop()
-    assert [file for one in cluster.daemons for file in (one.root / "usage").iterdir()]  # a node tells either manager
+    # a node may report to either manager
+    assert [file for one in cluster.daemons for file in (one.root / "usage").iterdir()]
     for one in cluster.daemons:
         one.start()
     until(lambda: usage_points(first) == usage_points(second) != [], "it is as before", every=0.2)

@@ -1,4 +1,4 @@
-"""--userns-remap: containers' users are others than the machine's, and everything else is as without it."""
+"""Tests --userns-remap: container users map to different host users, and everything else behaves as usual."""
 
 import io
 import os
@@ -24,7 +24,7 @@ HEALTHCHECK_FLAGS = ("--health-cmd", "cat", "--health-interval", "1s")
 
 @pytest.fixture(scope="module")
 def shared() -> Iterator[Path]:
-    """A folder whose mounts are shared, as systemd has all of them."""
+    """Provide a directory with shared mount propagation, which is the default under systemd."""
     folder = TMPFS_DIR / f"shared-{os.urandom(3).hex()}"
     folder.mkdir()
     run("mount", "-t", "tmpfs", "-o", "mode=755", "shared", str(folder))
@@ -43,7 +43,7 @@ def shoald(shared: Path) -> Iterator[Daemon]:
 
 @pytest.fixture
 def web(shoald: Daemon, tmp_path: Path) -> Iterator[str]:
-    """A container with a volume and a folder of the machine."""
+    """Run a container with a volume and a bind mount."""
     places = ("-v", "data:/data", "-v", f"{tmp_path}/host:/host")
     shoald.docker("run", "-d", "--name", "web", *places, "busybox", *SLEEP)
     yield "web"
@@ -51,7 +51,7 @@ def web(shoald: Daemon, tmp_path: Path) -> Iterator[str]:
 
 
 def host_uid_of(shoald: Daemon, name: str) -> int:
-    """The machine's user behind the container's first process."""
+    """Return the host UID of the container's main process."""
     return os.stat(f"/proc/{shoald.docker('inspect', '-f', '{{.State.Pid}}', name).strip()}").st_uid
 
 
@@ -73,7 +73,7 @@ def test_container_root_is_unprivileged_on_host(shoald: Daemon, web: str, tmp_pa
 
 
 def test_other_host_users_cannot_read_container_files(shoald: Daemon, web: str) -> None:
-    """Nor does a process that broke out of a container, which may walk to the folders of all."""
+    """This includes a process that escaped from a container, which can traverse every container's directories."""
     shoald.docker("exec", web, "sh", "-c", "echo x | tee /data/file >/tmp/file")
     for user in ("65534", str(FALLBACK_SUBID)):
         stranger = ("setpriv", f"--reuid={user}", f"--regid={user}", "--clear-groups")
@@ -151,7 +151,7 @@ def test_remapping_works_for_services_and_across_daemon_crash(shoald: Daemon, we
         assert services.exec(task, "cat", "/run/secrets/own") == "hush"
         before = host_uid_of(shoald, web)
         shoald.kill()
-        left = shoald.state / "users" / "layers-left" / "0"  # of a container that was being created
+        left = shoald.state / "users" / "layers-left" / "0"  # left by an interrupted container creation
         left.mkdir(parents=True)
         run("mount", "--bind", str(shoald.root / "volumes"), str(left))
         shoald.start()
@@ -165,7 +165,7 @@ def test_remapping_works_for_services_and_across_daemon_crash(shoald: Daemon, we
 
 
 def test_remapping_can_be_toggled_with_existing_containers() -> None:
-    """Containers of before keep their files, and have the users of the daemon under which they start. No layer is copied."""
+    """Existing containers keep their files and use the mapping of the daemon that starts them. No layer is copied."""
     with daemon() as made:
         made.docker("load", "-i", str(busybox_archive()))
         made.docker("run", "-d", "--name", "web", "-v", "data:/data", "busybox", *SLEEP)
@@ -191,7 +191,7 @@ def test_remapping_can_be_toggled_with_existing_containers() -> None:
 
 @pytest.mark.parametrize("flags", [(), ("--userns-remap", "default")])
 def test_host_dev_null_stays_owned_by_root(flags: tuple[str, ...], tmp_path: Path) -> None:
-    """What this daemon takes for the machine's is another one, which an earlier release let a container's user have."""
+    """The daemon gets a substitute /dev/null that is owned by a container user, as an earlier release could leave it."""
     other = f"mount -t tmpfs null {tmp_path}; mknod -m 600 {tmp_path}/null c 1 3; chown 7:7 {tmp_path}/null"
     shell = f'{other}; mount --bind {tmp_path}/null /dev/null; exec "$@"'
     with daemon(*flags, start=False, new=True) as made:
@@ -204,13 +204,13 @@ def test_host_dev_null_stays_owned_by_root(flags: tuple[str, ...], tmp_path: Pat
             (("exec", "--user", "5:6", "-t", "web"), device),
             ((*run, "busybox"), device),
             ((*run, "-t", "busybox"), device),
-            ((*run, "-v", "/dev:/dev", "busybox"), "fifo"),  # a device would be the machine's again
+            ((*run, "-v", "/dev:/dev", "busybox"), "fifo"),  # a device here would be the host's own
             ((*run, "-v", "/dev/null:/dev/null", "-t", "busybox"), device),
         ):
             read = "test -t 0 || cat /dev/stdin; stat -L -c %F /dev/stdin"
             assert made.docker(*command, "sh", "-c", read) == f"{kind}\n"
             assert _dev_null_owner_and_mode(made) == (0, 0, 0o666), command
-        for user in ("0:0", "0:6"):  # root may change whatever it is given
+        for user in ("0:0", "0:6"):  # root can modify any device that it is given
             made.docker(
                 "run", "--rm", "--user", user, "busybox", "sh", "-c", "chown 9 /dev/stdin; chmod 0 /dev/stdin; true"
             )
@@ -228,5 +228,5 @@ def _dev_null_owner_and_mode(daemon: Daemon) -> tuple[int, int, int]:
 
 
 def _inodes(folder: Path) -> set[int]:
-    """Of all files below it."""
+    """Return the inode numbers of all files under `folder`."""
     return {path.lstat().st_ino for path in folder.rglob("*")}

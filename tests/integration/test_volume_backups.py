@@ -1,4 +1,4 @@
-"""Backups of volumes by the real restic, while a real database in a container writes to them."""
+"""Tests volume backups with the real restic while a database in a container writes to the volume."""
 
 import asyncio
 import json
@@ -50,7 +50,7 @@ def volume_path(shoald: Daemon, name: str) -> Path:
 
 
 def is_consistent(database: Path) -> bool:
-    """Money only moves from one account to another."""
+    """Return whether the database passes its integrity check and the transfers preserved the total balance."""
     with closing(sqlite3.connect(database)) as db:
         intact = db.execute("PRAGMA integrity_check").fetchone() == ("ok",)
         return intact and db.execute("SELECT sum(money), count(*) FROM account").fetchone() == (500_000, 5000)
@@ -108,7 +108,7 @@ async def test_mmap_write_without_timestamp_change_is_copied(tmp_path: Path) -> 
     (source / "file").write_bytes(b"0" * 4096)
     with (source / "file").open("r+b") as file, mmap.mmap(file.fileno(), 4096) as memory:
         before = time.time() - copying._TIMESTAMP_SLACK
-        memory[0] = 1  # from here on the page is dirty
+        memory[0] = 1  # the page is now dirty
         await programs.run_command(*copying._RSYNC_COMMAND, f"{source}/", f"{copy}/")
         memory[0] = 2
         copying._sync_filesystem(source)
@@ -119,9 +119,8 @@ async def test_mmap_write_without_timestamp_change_is_copied(tmp_path: Path) -> 
 async def test_container_is_thawed_when_freeze_times_out(
     shoald: Daemon, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
-    monkeypatch.setattr(
-        holding, "MAX_FREEZE_SECONDS", math.ceil(2 * load_factor())
-    )  # the container must freeze within this time
+    # the container must freeze within this time
+    monkeypatch.setattr(holding, "MAX_FREEZE_SECONDS", math.ceil(2 * load_factor()))
     id = shoald.launch("still", "sleep", "1000", Init=True)
     request.addfinalizer(lambda: shoald.discard("still"))
     frozen = container_cgroup(shoald, id).is_freeze_requested

@@ -1,4 +1,4 @@
-"""A service's data on a cluster whose hosts come and go: it has copies, goes on from one, and moves where it is sent."""
+"""Tests replication, failover and moves of a service's volumes on a cluster whose hosts fail and return."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -77,7 +77,7 @@ def replica_nodes(made: ClusterLab, name: str = "shop_data") -> list[str]:
 
 
 def recorded_runs(host: Host) -> list[str]:
-    """On which hosts a task found the data, and left its name."""
+    """Return the hostnames that successive tasks appended to the volume, as read by the task on `host`."""
     return [
         line
         for task in service_containers(host, "shop_db")
@@ -86,14 +86,14 @@ def recorded_runs(host: Host) -> list[str]:
 
 
 def replica_has_data(host: Host) -> bool:
-    """In its copy."""
+    """Return whether the host's replica contains what the task wrote."""
     return bool(host.run("sh", "-c", "cat /var/lib/shoal/volumes/.copies/shop_data/data/runs || true"))
 
 
 @pytest.mark.usefixtures("shop")
 def test_a_service_goes_on_from_a_copy_when_its_node_is_lost(made: ClusterLab) -> None:
     first = primary_host(made)
-    # The first copy may be from before the task wrote. Then the next one has it, a minute later.
+    # The first snapshot may predate the task's write. In that case the next one, a minute later, includes it.
     made.cluster.until(
         lambda: any(map(replica_has_data, map(made.host, replica_nodes(made)))), "a copy has the data", timeout=150
     )

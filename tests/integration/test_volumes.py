@@ -1,4 +1,4 @@
-"""Volumes through the Engine API, used by real containers."""
+"""Tests volumes through the Engine API with real containers."""
 
 import json
 from contextlib import closing
@@ -122,7 +122,7 @@ def test_bind_volume_with_missing_source_fails_to_mount(shoald: Daemon) -> None:
 
 
 def test_rslave_bind_propagates_host_mounts_into_container(shoald: Daemon, tmp_path: Path) -> None:
-    """A bind of a private mount could never show later mounts: that is said instead of ignored."""
+    """A bind of a private mount can never show later mounts, so it is rejected instead of silently ignoring `rslave`."""
     (tmp_path / "inner").mkdir()
     bind = ("-v", f"{tmp_path}:/outer:rslave")
     run("mount", "--bind", "--make-private", str(tmp_path), str(tmp_path))

@@ -1,4 +1,4 @@
-"""`shoal up --watch` and `shoal watch` on one daemon: what is done when files change."""
+"""Tests the actions that `shoal up --watch` and `shoal watch` take on one daemon when files change."""
 
 import shutil
 from collections.abc import Callable, Iterator
@@ -45,7 +45,7 @@ def shoald() -> Iterator[Daemon]:
 
 
 class Project:
-    """A folder named shop whose files are followed."""
+    """Manages a compose project directory named shop whose files are watched."""
 
     def __init__(self, services: Services, path: Path) -> None:
         self.services, self.path = services, path / "shop"
@@ -69,7 +69,7 @@ class Project:
         return self.services.running("shop_web")
 
     def sees(self, path: str, text: str) -> bool:
-        """Whether all tasks have the file; "" where they have none."""
+        """Return whether the file contains `text` in every task. Pass "" to check that the file is absent."""
         ids = [task["Status"]["ContainerStatus"]["ContainerID"] for task in self.tasks()]
         found = [self.services.daemon.docker_result("exec", id, "cat", path) for id in ids]
         return {(one.returncode != 0, one.stdout) for one in found} == {(not text, text)}
@@ -139,7 +139,7 @@ services:
 
 
 def test_exited_tasks_rerun_with_synced_files(project: Project) -> None:
-    """`web` cannot begin without them, nor if folders are not its user's."""
+    """The `web` service can start only if its files are synced and their directories belong to its user."""
     project.write(
         "compose.yaml",
         """

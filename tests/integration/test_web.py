@@ -1,4 +1,4 @@
-"""Web addresses of services with the real HAProxy: on one machine, by curl and WebSockets."""
+"""Tests service routes on one machine with the real HAProxy, using curl as the client."""
 
 import subprocess
 from typing import Any
@@ -14,7 +14,7 @@ SHOP_ROUTE = {"Host": "shop.example.com", "Port": 80}
 
 @pytest.fixture(scope="module", autouse=True)
 def no_authority(shoald: Daemon) -> None:
-    """Nobody outside is asked for certificates."""
+    """Point ACME at a closed local port so that no external CA is contacted."""
     shoald.ask("/shoal/v1/cluster/web/settings", "POST", body={"Directory": "https://127.0.0.1:1/directory"})
 
 
@@ -29,7 +29,7 @@ CURL = ("curl", "-sk", "--connect-to", "::127.0.0.1:")
 
 
 def curl(shoald: Daemon, url: str, *options: str) -> str:
-    """What curl writes in the daemon's own namespace, where every name is this machine; "" where nothing answers."""
+    """Run curl in the daemon's network namespace with every hostname mapped to loopback. Return "" if nothing responds."""
     command = [*CURL, "--max-time", "10", *options, url]
     return subprocess.run(shoald.inside(*command), capture_output=True, text=True, check=False).stdout
 
@@ -90,7 +90,7 @@ def test_proxy_keeps_serving_during_daemon_restart(shoald: Daemon, services: Ser
 
 
 def test_enabling_traefik_labels_routes_to_existing_service(shoald: Daemon, services: Services) -> None:
-    """`shoal up` would write the same labels. The password is test."""
+    """The labels match those that `shoal up` would write. The password is "test"."""
     labels = {
         "traefik.http.routers.wiki.rule": "Host(`wiki.internal`) || Host(`www.wiki.internal`)",
         "traefik.http.routers.wiki.entrypoints": "websecure",
@@ -138,7 +138,7 @@ def test_update_and_scaling_drop_no_requests(shoald: Daemon, services: Services)
 
 
 def test_request_scales_service_up_from_zero(shoald: Daemon, services: Services) -> None:
-    """It waits for that task. A client that is refused wakes nobody."""
+    """The request waits for the new task. A denied client does not trigger a scale-up."""
     asleep = {"Mode": {"Replicated": {"Replicas": 0}}, "Autoscale": {"Min": 0, "Max": 1}}
     health = {"Test": ["CMD", "wget", "-qO/dev/null", "localhost"], "Interval": 10**8}
     closed = {"Host": "closed.example.com", "Port": 80, "Allow": ["192.0.2.0/24"]}

@@ -1,4 +1,4 @@
-"""A certificate from an authority, from the service's address to the browser: with a real authority's server, and HAProxy on the node."""
+"""Tests certificate issuance end to end, from a service's route to the client, with a real ACME server (Pebble) and HAProxy."""
 
 import subprocess
 from pathlib import Path
@@ -10,7 +10,7 @@ from tests.harness.wait import until
 
 
 def served_certificate(shoald: Daemon, host: str) -> str:
-    """What a client sees of the certificate there."""
+    """Return the subject and issuer of the certificate served for `host`."""
     command = ["curl", "-skv", "--max-time", "10", "--connect-to", "::127.0.0.1:", f"https://{host}/"]
     told = subprocess.run(shoald.inside(*command), capture_output=True, text=True, check=False).stderr
     return "\n".join(line for line in told.splitlines() if "subject" in line or "issuer" in line)

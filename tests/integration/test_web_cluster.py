@@ -1,5 +1,4 @@
-"""Web addresses of a whole cluster: where their names lead, by a DNS server of its own, and certificates that one leader begins to get and
-the next one has."""
+"""Tests routes on a cluster with its own DNS server: doctor's reachability checks, and certificate orders that span a leader change."""
 
 import json
 from collections.abc import Iterator
@@ -40,7 +39,7 @@ def made() -> Iterator[ClusterLab]:
 
 @pytest.fixture(scope="module")
 def authority(made: ClusterLab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pebble]:
-    """With its DNS server, which all hosts ask, on the bridge between them. Every name leads to the first worker."""
+    """Run Pebble and its DNS server on the lab's bridge. All hosts use that server, which resolves every name to the first worker."""
     bridge = ("nsenter", f"--net=/proc/{made.rack.require_init().pid}/ns/net", "--")
     folder = tmp_path_factory.mktemp("pebble")
     with pebble(folder, prefix=bridge, address=OUTSIDE, dns=53) as server:
@@ -65,13 +64,13 @@ def remove_services(made: ClusterLab) -> Iterator[None]:
 
 
 def create_web_service(made: ClusterLab, name: str) -> None:
-    """A service NAME at NAME.example.com."""
+    """Create a service NAME with a route for NAME.example.com."""
     words = ("service", "create", "--detach", "--name", name, "--web", f"{name}.example.com:80", "busybox", *WEB)
     made.managers[0].shoal(*words)
 
 
 def route_status(made: ClusterLab, name: str) -> dict[str, Any]:
-    """As `shoal web ls` has it."""
+    """Return the service's route as `shoal web ls` reports it."""
     listed = made.cluster.first(lambda host: call_host_api(host, ROUTES_PATH))
     return next(one for one in listed if one["Service"] == name)
 
@@ -81,7 +80,7 @@ def wait_for_certificate(made: ClusterLab, name: str) -> None:
 
 
 def wait_for_doctor_findings(made: ClusterLab, *findings: tuple[str, str]) -> None:
-    """By the doctor, of web addresses: (node, text)."""
+    """Wait until the doctor's findings about routes equal the given (node, text) pairs."""
 
     def has_findings() -> bool:
         lines = made.managers[0].shoal("doctor", "--format", "{{json .}}").splitlines()
@@ -91,7 +90,7 @@ def wait_for_doctor_findings(made: ClusterLab, *findings: tuple[str, str]) -> No
 
 
 def wait_for_route_errors(made: ClusterLab, *troubles: str) -> None:
-    """By the manager that the doctor asked."""
+    """Wait until the manager that ran the doctor lists exactly these errors for the route."""
     first = made.managers[0]
     made.cluster.until(
         lambda: call_host_api(first, ROUTES_PATH)[0]["Troubles"] == [*troubles], f"the list says {troubles}"
@@ -110,9 +109,8 @@ def test_doctor_checks_that_hostnames_reach_cluster(made: ClusterLab, authority:
     wait_for_route_errors(made, trouble)
 
     made.outside("sysctl", "-qw", "net.ipv4.ip_forward=1")
-    made.outside(
-        "nft", NAT_ROUTER_RULES.format(OUTSIDE, made.workers[1].ip)
-    )  # as a router does it, with the nodes behind it
+    # emulates a NAT router in front of the nodes
+    made.outside("nft", NAT_ROUTER_RULES.format(OUTSIDE, made.workers[1].ip))
     wait_for_route_errors(made)
     wait_for_doctor_findings(made)
 
@@ -127,7 +125,7 @@ def test_doctor_checks_that_hostnames_reach_cluster(made: ClusterLab, authority:
 
 @pytest.mark.parametrize("step", ["add", "remove"])
 def test_new_leader_resumes_acme_order_of_previous_leader(made: ClusterLab, authority: Pebble, step: str) -> None:
-    """The first one dies before it has proved the name, or when the authority has given the certificate."""
+    """The first leader dies either before it completes the DNS challenge or after the CA has issued the certificate."""
     before = authority.log.read_text()
     for host in made.managers:
         (host.root / f"etc/hold-{step}").touch()
@@ -143,12 +141,12 @@ def test_new_leader_resumes_acme_order_of_previous_leader(made: ClusterLab, auth
     log = authority.log.read_text().removeprefix(before)
     assert [log.count(said) for said in ("Added order", "Issued certificate")] == [1, 1]
     leader.start()
-    (leader.root / f"etc/hold-{step}").unlink()  # it may lead again
+    (leader.root / f"etc/hold-{step}").unlink()  # it may become leader again
     made.cluster.until_ready()
 
 
 def managers_blocked_in_hook(made: ClusterLab, name: str) -> list[Host]:
-    """Raises LabError, with what is known of the address, where there is none."""
+    """Return the managers that are blocked in the DNS hook. Raises LabError with the route's status if there are none."""
     if found := [host for host in made.managers if (host.root / "etc/held").exists()]:
         return found
     raise LabError(str(route_status(made, name)))

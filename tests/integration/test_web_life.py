@@ -1,4 +1,4 @@
-"""What happens to people's requests while tasks, certificates and the proxy's processes come and go."""
+"""Tests what happens to client requests while tasks, certificates and HAProxy processes are replaced."""
 
 import asyncio
 import os
@@ -39,7 +39,7 @@ async def shop(tmp_path: Path) -> AsyncIterator[ProxyTestbed]:
 
 @asynccontextmanager
 async def continuous_requests(failures: list[str]) -> AsyncIterator[None]:
-    """Clients that ask all the time: by HTTP/1 on kept and on new connections, and by HTTP/2. `failures` gets what was no answer."""
+    """Send continuous HTTP/1 (keep-alive and new connections) and HTTP/2 requests, and append each failure to `failures`."""
     asked = 0
 
     async def send_requests(client: aiohttp.ClientSession, close: bool) -> None:
@@ -54,7 +54,7 @@ async def continuous_requests(failures: list[str]) -> AsyncIterator[None]:
             except (aiohttp.ClientError, OSError) as error:
                 failures.append(repr(error))
             asked += 1
-            await asyncio.sleep(0.03)  # else the clients have the processors to themselves
+            await asyncio.sleep(0.03)  # keeps the clients from saturating the CPUs
 
     async with client_pinned_to(LOOPBACK_ADDRESS) as client, continuous_http2_requests(failures):
         clients = [asyncio.create_task(send_requests(client, number % 2 == 0)) for number in range(4)]
@@ -71,7 +71,7 @@ async def continuous_requests(failures: list[str]) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def continuous_http2_requests(failures: list[str]) -> AsyncIterator[None]:
-    """One such client with a connection that it keeps."""
+    """Send continuous requests over one persistent HTTP/2 connection."""
     told = ("-o", "/dev/null", "-w", "%{stderr}%{http_version} %{http_code} %{errormsg}\n")
     command = (
         "curl",
@@ -96,7 +96,7 @@ async def continuous_http2_requests(failures: list[str]) -> AsyncIterator[None]:
 
 
 async def test_task_and_settings_changes_drop_no_requests_or_websockets(shop: ProxyTestbed) -> None:
-    """Each setting has a new process: there are more of them than a small machine keeps for the connections of each."""
+    """Each settings change starts a new HAProxy process, which exceeds the number of draining processes that a small machine keeps."""
     failures: list[str] = []
     async with (
         client_pinned_to(LOOPBACK_ADDRESS) as client,
@@ -117,7 +117,7 @@ async def test_task_and_settings_changes_drop_no_requests_or_websockets(shop: Pr
 
 @pytest.mark.parametrize("beside", ["", "passthrough"])
 async def test_keepalive_connection_to_old_process_routes_to_current_tasks(tmp_path: Path, beside: str) -> None:
-    """Each of these is the one request that the former process still takes by its connection. The daemon is another one by then."""
+    """Each request is the last one that the old HAProxy process accepts on that connection. The daemon has restarted by then."""
     both, log = WebRoute(host=SHOP_ROUTE.host, tls="both"), tmp_path / "web.log"
     other = WebRoute(host="other.example.com", tls=beside)
     async with proxy_testbed(tmp_path, *TASK_ADDRESSES, log=log) as shop, AsyncExitStack() as stack:
@@ -154,7 +154,7 @@ async def test_keepalive_connection_to_old_process_routes_to_current_tasks(tmp_p
 async def test_reload_completes_only_after_old_process_stops_accepting(
     shop: ProxyTestbed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It does not know the new address. On a busy machine it hears late that it is replaced."""
+    """The old process does not know the new route, and on a busy machine it receives its stop signal late."""
     later, send, former = asyncio.get_running_loop().call_later, processes._send_signal, shop.proxy.processes.pid
     with monkeypatch.context() as patched:
         patched.setattr(processes, "_send_signal", lambda *what: later(0.5, send, *what))
@@ -169,7 +169,7 @@ def _refuses_connections(path: Path) -> bool:
 
 
 async def test_500_route_changes_drop_no_requests_or_websockets(shop: ProxyTestbed) -> None:
-    """Some come and some go each time, with certificates of their own, and HAProxy takes most of them while it runs."""
+    """Each round adds and removes routes with their own certificates. HAProxy applies most changes without a reload."""
     failures: list[str] = []
     processes = set()
     async with (
@@ -195,7 +195,7 @@ async def test_500_route_changes_drop_no_requests_or_websockets(shop: ProxyTestb
 
 
 async def test_request_to_dead_task_is_retried_when_safe(shop: ProxyTestbed) -> None:
-    """What it may have begun is asked again only where that does no harm."""
+    """A request that the task may have started processing is retried only if it is idempotent."""
     begun: list[str] = []
 
     async def abort_after_request_line(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -203,9 +203,8 @@ async def test_request_to_dead_task_is_retried_when_safe(shop: ProxyTestbed) -> 
         writer.transport.abort()
 
     async def post() -> int:
-        async with client_pinned_to(
-            LOOPBACK_ADDRESS
-        ) as once:  # on a connection that was used before, HAProxy says nothing but its end
+        # on a reused connection, HAProxy closes without a response
+        async with client_pinned_to(LOOPBACK_ADDRESS) as once:
             return (await once.post(URL)).status
 
     nobody, dying = "127.0.1.8", "127.0.1.9"
@@ -282,7 +281,10 @@ async def test_missing_haproxy_is_reported(tmp_path: Path, monkeypatch: pytest.M
 
 
 async def test_rejected_haproxy_config_leaves_existing_routes_working(shop: ProxyTestbed) -> None:
-    """It is tried again later, and tasks change all the same. Managers let nobody write such a network."""
+    """The proxy retries the configuration later and keeps applying task changes.
+
+    In production, managers reject such an invalid network.
+    """
     bad = WebRoute(host="bad.example.com", allow=["no network"])
     for tasks in (TASK_ADDRESSES[:1], TASK_ADDRESSES[1:2]):
         await shop.lead(service("s1", SHOP_ROUTE, bad, tasks=tasks))

@@ -1,4 +1,4 @@
-"""The log of requests to web addresses, as the real HAProxy tells them."""
+"""Tests the proxy's access log with the real HAProxy."""
 
 import asyncio
 import json
@@ -22,7 +22,7 @@ def key_fields(line: dict[str, Any]) -> tuple[Any, ...]:
 
 
 async def send_raw_request(path: bytes, host: bytes) -> None:
-    """By these very bytes."""
+    """Send a GET request with exactly these path and Host bytes."""
     reader, writer = await asyncio.open_connection(LOOPBACK_ADDRESS, 80)
     writer.write(b"GET %b HTTP/1.1\r\nHost: %b\r\nConnection: close\r\n\r\n" % (path, host))
     await reader.read()
@@ -47,7 +47,7 @@ async def test_each_request_logs_one_json_line_without_secrets(tmp_path: Path) -
         ("PURGE", "shop.example.com", '/a"b\\%0a%22{}', 404, "s1", "127.0.1.1"),
         ("GET", "shop.example.com", "/%c3%a9%ff", 308, "s1", ""),
         ("GET", 'sh"o\\p é\\xff', "/", 404, "", ""),
-        ("", "", "", 400, "", ""),  # HAProxy takes no such path
+        ("", "", "", 400, "", ""),  # HAProxy rejects this path
         ("GET", "shop.example.com", f"/{'x' * 1999}", 200, "s1", "127.0.1.1"),
     ]
     assert b"secret" not in file.read_bytes()

@@ -1,4 +1,4 @@
-"""What each setting of a web address does, with the real HAProxy."""
+"""Tests the effect of each route setting with the real HAProxy."""
 
 import asyncio
 import gzip
@@ -14,7 +14,7 @@ from worker.web.plan import ProxyInputs
 
 SHOP_URL = "https://shop.example.com/"
 TASK_ADDRESSES = ("127.0.1.1", "127.0.1.2")
-# "pa ss" by htpasswd -m, -B, -s and openssl passwd -6
+# Hashes of "pa ss" from htpasswd -m, -B and -s, and from openssl passwd -6.
 PASSWORD_HASHES = {
     "apr1": "$apr1$abcdefgh$OsjPgQUWMAtMNmB0bA7mk.",
     "bcrypt": "$2y$05$69tn2ZJJhjTw.XIRShTsdOSdNJR24KdKjLoCTmHU0H14UXeRm1WNO",
@@ -133,7 +133,7 @@ async def test_basic_auth_checks_passwords_from_secret(shop: ProxyTestbed, kind:
 
 
 async def test_basic_auth_accepts_inline_users(shop: ProxyTestbed) -> None:
-    """Beside those of the secret, if it has one."""
+    """Inline users are accepted in addition to those from the route's secret, if it has one."""
     own = [f"ann:{hash}" for hash in PASSWORD_HASHES.values()][:1]
     both = WebRoute(host="shop.example.com", users=own, accounts="users")
     settings = WebSettings(accounts={"users": f"tom:{[*PASSWORD_HASHES.values()][-1]}".encode()})
@@ -197,7 +197,7 @@ async def test_timeout_exempts_event_streams_and_websockets(shop: ProxyTestbed) 
     ):
         await socket.send_str("one")
         assert await socket.receive_str() == "127.0.1.1 one"
-        await asyncio.sleep(0.4)  # longer than the limit
+        await asyncio.sleep(0.4)  # longer than the route's timeout
         await socket.send_str("two")
         assert await socket.receive_str() == "127.0.1.1 two"
 
@@ -289,7 +289,7 @@ async def test_raw_haproxy_lines_apply_and_invalid_ones_are_isolated(shop: Proxy
     assert (await shop.get("https://bad.example.com/")).status == 200
     assert shop.proxy.raw_config_errors.keys() == {"bad.example.com", "worse.example.com"}
     assert shop.proxy.raw_config_errors["bad.example.com"].startswith("'http-request' expects")
-    assert shop.proxy.error == ""  # the others' addresses have none
+    assert shop.proxy.error == ""  # the other routes are unaffected
     process = shop.proxy.processes.pid
     await shop.lead(service("s1", good), service("s2", bad), service("s3", worse, tasks=TASK_ADDRESSES))
     assert shop.proxy.processes.pid == process

@@ -1,2 +1,5 @@
-"""Joins and leaves on overlay networks of a lab, with faults in between: after each one everybody reaches everybody by address
-and name, nothing that is gone is answered, and the doctor finds nothing."""
+"""Stress-tests overlay networks with random joins and leaves, interleaved with injected faults.
+
+After each step, every container must reach every other one on its networks by address and by name, DNS must return no stale
+records, and the doctor must find no drift.
+"""

@@ -1,4 +1,7 @@
-"""`python -m tests.joins --seed N --joins M`: joins and leaves on overlay networks of a lab of 5 hosts, with faults, as root."""
+"""Run random joins, leaves and faults on the overlay networks of a five-host lab. Requires root.
+
+Usage: `python -m tests.joins --seed N --joins M`.
+"""
 
 import argparse
 import signal
@@ -19,7 +22,8 @@ def main() -> int:
     )
     parser.add_argument("--logs", type=Path, help="folder of the hosts' logs where it fails (default: a new one)")
     given = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by a signal"))  # with the lab taken down
+    # exits normally so that the lab is torn down
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by a signal"))
     logs = given.logs or Path(tempfile.mkdtemp(prefix="shoal-joins-"))
     try:
         run_joins(

@@ -1,4 +1,4 @@
-"""Who is on the lab's networks, as the hosts' daemons tell: containers with their addresses, and services with theirs."""
+"""Queries the lab's daemons for the containers and services on the overlay networks, with their addresses."""
 
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -14,7 +14,7 @@ SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 
 
 class NetworkMember(msgspec.Struct, frozen=True):
-    """A container: its id, name and service, host, namespace, and network → addresses."""
+    """Describes a running container. `path` is its network namespace, and `addresses` maps each network name to its IP addresses."""
 
     id: str
     name: str
@@ -25,12 +25,12 @@ class NetworkMember(msgspec.Struct, frozen=True):
 
 
 def list_members(hosts: Iterable[Host]) -> list[NetworkMember]:
-    """All that run, on hosts whose daemon runs."""
+    """Return the running containers on `hosts`, whose daemons must be up."""
     return [_parse_member(host, shown) for host in hosts for shown in _get(host, "/containers/json")]
 
 
 def describe_plan_mismatch(found: Iterable[NetworkMember], plan: Plan, down: Iterable[str] = ()) -> str:
-    """What is missing or too much of what the plan says; empty where it is all so."""
+    """Describe the first difference between the running containers and the plan, or return "" if they match."""
     wanted = {(name, tuple(networks)) for name, (host, networks) in plan.guests.items() if host not in down}
     guests = {(member.name, _network_names(member)) for member in found if not member.service}
     if wanted != guests:
@@ -45,7 +45,7 @@ def describe_plan_mismatch(found: Iterable[NetworkMember], plan: Plan, down: Ite
 
 
 def service_vips(manager: Host) -> dict[str, dict[str, str]]:
-    """Service → network → its address."""
+    """Return each service's virtual IPs as service name → network name → address."""
     names = {network["Id"]: network["Name"] for network in _get(manager, "/networks")}
     return {
         service["Spec"]["Name"]: {

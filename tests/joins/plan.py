@@ -1,4 +1,4 @@
-"""What happens next: random joins and leaves, by a seed, and what should be there after them. Pure."""
+"""Generates a seeded random sequence of joins and leaves and tracks the expected state, without any I/O."""
 
 import random
 from collections.abc import Sequence
@@ -6,13 +6,16 @@ from collections.abc import Sequence
 import msgspec
 
 NETWORKS = ("mesh", "side")
-ATTACHED_CONTAINER_RANGE = (4, 12)  # at least, at most
+ATTACHED_CONTAINER_RANGE = (4, 12)  # minimum and maximum number
 MAX_SERVICES = 3
 MAX_INITIAL_REPLICAS = 3
 
 
 class Event(msgspec.Struct, frozen=True):
-    """`what`: join, leave, connect, disconnect (of a guest), create, scale, networks, remove (of a service)."""
+    """Describes one change.
+
+    `what` is join, leave, connect or disconnect for an attached container, and create, scale, networks or remove for a service.
+    """
 
     what: str
     name: str
@@ -26,7 +29,11 @@ class Event(msgspec.Struct, frozen=True):
 
 
 class Plan:
-    """`guests`: name → (host, networks); `services`: name → (replicas, networks). They follow the events."""
+    """Generates events and tracks the state that they should produce.
+
+    `guests` maps the name of each attached container to (host, networks). `services` maps each service name to (replicas,
+    networks).
+    """
 
     def __init__(self, seed: int, hosts: Sequence[str]) -> None:
         self._random = random.Random(seed)
@@ -36,14 +43,14 @@ class Plan:
         self.services: dict[str, tuple[int, tuple[str, ...]]] = {}
 
     def next(self, hosts: Sequence[str] | None = None) -> Event:
-        """`hosts`: those on which a guest may be started or changed now."""
+        """Choose the next event and apply it to the expected state. Attached containers are started or changed only on `hosts`."""
         hosts = self._hosts if hosts is None else hosts
         event = self._random.choice(self._possible(hosts))
         self._follow(event)
         return event
 
     def lose(self, host: str) -> list[str]:
-        """A host lost its power: guests that were there."""
+        """Remove the attached containers of a host that lost power, and return their names."""
         gone = [name for name, (where, _) in self.guests.items() if where == host]
         for name in gone:
             del self.guests[name]

@@ -1,4 +1,7 @@
-"""Asking and echoing inside containers: sockets in their namespaces, all served from here, so that nothing has to run in them."""
+"""Sends DNS queries and UDP echoes from inside containers.
+
+The test process opens sockets in each container's network namespace and serves them all, so nothing has to run in the containers.
+"""
 
 import os
 import select
@@ -13,14 +16,14 @@ from tests.joins.cast import NetworkMember
 from worker.network.resolver import wire
 
 ECHO_PORT = 7007
-PROBE_TIMEOUT = 1.5  # seconds in which everything that is asked together has to be answered
+PROBE_TIMEOUT = 1.5  # seconds for a whole batch of probes
 _RESEND_INTERVAL = 0.3
-DnsQuery = tuple[str, str]  # container's id, name
-EchoRequest = tuple[str, str]  # container's id, address
+DnsQuery = tuple[str, str]  # (container ID, DNS name)
+EchoRequest = tuple[str, str]  # (container ID, target address)
 
 
 class Probe:
-    """One container's sockets: a server that echoes with the container's name, and clients for echoes and for names."""
+    """Holds one container's sockets: an echo server that replies with the container's name, plus echo and DNS clients."""
 
     def __init__(self, member: NetworkMember) -> None:
         self.member = member
@@ -46,7 +49,7 @@ ReceiveHandler = Callable[[Probe, socket.socket], None]
 
 
 class Probes:
-    """Follows who is there: `follow` before anything is asked."""
+    """Manages a probe for each container. Call `follow` with the current containers before probing."""
 
     def __init__(self) -> None:
         self._probes: dict[str, Probe] = {}
@@ -59,7 +62,7 @@ class Probes:
             self._probes[id] = Probe(known[id])
 
     def drop(self, ids: Iterable[str]) -> None:
-        """Before they end: an open socket would keep a namespace."""
+        """Close the containers' probes. Call this before they stop, because an open socket keeps the namespace alive."""
         for id in ids:
             if id in self._probes:
                 self._probes.pop(id).close()
@@ -72,7 +75,7 @@ class Probes:
         return [probe.member for probe in self._probes.values()]
 
     def visit(self, visits: Sequence[EchoRequest], patience: float = PROBE_TIMEOUT) -> dict[EchoRequest, str]:
-        """Who answered at each address: names of containers, without those that do not answer."""
+        """Send each echo and return the name of the container that replied. Echoes without a reply are omitted."""
         asked = {os.urandom(8): visit for visit in visits}
         found: dict[EchoRequest, str] = {}
 
@@ -93,7 +96,7 @@ class Probes:
         return found
 
     def ask(self, questions: Sequence[DnsQuery], kind: int = wire.A) -> dict[DnsQuery, Sequence[str] | None]:
-        """The addresses by which each name is answered; None for one that nobody has; without those that get no answer."""
+        """Resolve each name and return its addresses, or None for a DNS error such as NXDOMAIN. Queries without a response are omitted."""
         asked: dict[bytes, DnsQuery] = {}
         for number, question in enumerate(questions):
             asked[number.to_bytes(2, "big")] = question
@@ -148,7 +151,10 @@ def _encode_query(id: bytes, name: str, kind: int) -> bytes:
 
 
 def _parse_addresses(data: bytes) -> list[str] | None:
-    """Records all point back to the question, as our resolver writes them."""
+    """Parse the addresses from a DNS response.
+
+    Assumes that each record name is a pointer to the question, as Shoal's resolver writes it.
+    """
     if data[3] & 15:
         return None
     count, offset, found = int.from_bytes(data[6:8], "big"), 12, []

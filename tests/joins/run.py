@@ -1,4 +1,4 @@
-"""One run: a lab with two overlay networks, joins and leaves on them, faults in between, and what must hold after each."""
+"""Runs joins, leaves and faults on a lab with two overlay networks, and checks the invariants after each step."""
 
 import json
 import random
@@ -20,19 +20,22 @@ from tests.joins.cast import NetworkMember, describe_plan_mismatch, list_members
 from tests.joins.plan import NETWORKS, Event, Plan
 from tests.joins.probes import Probes
 
-MAX_STALE_SECONDS = 2.0  # seconds after a commit in which names and addresses that are gone may still be told, on a machine that is not loaded
-SETTLE_TIMEOUT = 30.0  # seconds in which a change is done everywhere
+MAX_STALE_SECONDS = 2.0  # seconds that DNS may return stale records after a commit, on an idle machine
+SETTLE_TIMEOUT = 30.0  # seconds for a change to take effect everywhere
 PARTITION_DURATION_RANGE = (10, 60)  # seconds
 FAULTS = ("daemon", "manager", "leader", "power", "partition")
-MAX_REMOVED_NAMES = 40  # names that are gone, and are asked for still
+MAX_REMOVED_NAMES = 40  # removed names that are still queried
 ProgressLogger = Callable[[str], None]
 
 
 def run_joins(
     seed: int, count: int, *, faults: Sequence[str] = FAULTS, every: int = 20, logs: Path | None = None, **size: int
 ) -> None:
-    """`count` joins and leaves, a fault after each `every` of them. Raises AssertionError with what is wrong; then `logs` gets every
-    host's log. `size`: managers and workers of the lab."""
+    """Run `count` joins and leaves, and inject a fault after every `every` of them.
+
+    `size` sets the lab's number of managers and workers. Raises AssertionError if an invariant is violated, after copying every
+    host's log to `logs`.
+    """
     started = time.monotonic()
 
     def log_progress(text: str) -> None:
@@ -57,7 +60,7 @@ class _Run:
         self._random = random.Random(seed)
         self._plan = Plan(seed, [host.name for host in made.hosts])
         self._probes = Probes()
-        self._gone: dict[tuple[str, str], None] = {}  # (network, name) of what is gone, the latest last
+        self._gone: dict[tuple[str, str], None] = {}  # removed (network, name) pairs, newest last
         self._fresh: list[float] = []
         self._asked = self._visited = 0
 
@@ -142,7 +145,7 @@ class _Run:
         self._ask(host, "POST", f"/containers/{created['Id']}/start")
 
     def _update(self, name: str, change: Callable[[dict[str, Any]], object]) -> None:
-        """Others write the service's state meanwhile: then again."""
+        """Apply `change` to the service's spec, and retry on version conflicts with concurrent writers."""
         for _ in range(50):
             manager = self._manager()
             found = self._ask(manager, "GET", f"/services/{name}")
@@ -168,10 +171,14 @@ class _Run:
         for old in [*self._gone][:-MAX_REMOVED_NAMES]:
             del self._gone[old]
 
-    # -- what must hold
+    # -- invariants
 
     def _until_fresh(self, event: Event) -> None:
-        """Nothing that is gone is told any more. What counts is when a question was asked: containers that have ended never answer."""
+        """Wait until DNS returns no stale records.
+
+        The limit applies to the time at which a query was sent, because queries from exited containers always run into the
+        timeout.
+        """
         began = time.monotonic()
         limit = MAX_STALE_SECONDS * load_factor()
         asked, last = 0.0, list[str]()
@@ -193,7 +200,7 @@ class _Run:
         return found + self._stale_tasks()
 
     def _stale_tasks(self) -> list[str]:
-        """Addresses of tasks that are to stop."""
+        """Describe the DNS responses that contain addresses of tasks that should not be running."""
         allowed = self._tasks()
         names = [
             (member.id, service, network)
@@ -210,7 +217,7 @@ class _Run:
         ]
 
     def _tasks(self) -> dict[tuple[str, str], set[str]]:
-        """(service, network) → addresses of the tasks that are to run."""
+        """Return the addresses of the tasks whose desired state is running, by (service, network)."""
         manager = self._manager()
         names = {service["ID"]: service["Spec"]["Name"] for service in self._ask(manager, "GET", "/services")}
         found: dict[tuple[str, str], set[str]] = {}
@@ -222,7 +229,7 @@ class _Run:
         return found
 
     def _settle(self, down: Sequence[str] = ()) -> None:
-        """What runs is what the plan says."""
+        """Wait until the running containers match the plan."""
         last = ""
 
         def is_settled() -> bool:
@@ -245,7 +252,7 @@ class _Run:
     def _check(
         self, sides: Callable[[NetworkMember], object] = lambda member: None, patience: float = SETTLE_TIMEOUT
     ) -> None:
-        """Everybody reaches everybody by address and by name; with `sides` those on the same side."""
+        """Wait until all containers reach each other by address and by name. With `sides`, echoes are sent only within each side."""
         deadline = time.monotonic() + patience * load_factor()
         while wrong := self._wrong(sides):
             assert time.monotonic() < deadline, f"{len(wrong)} are wrong: {wrong[:6]}"
@@ -295,13 +302,13 @@ class _Run:
         ]
 
     def _doctor(self, down: Sequence[str] = ()) -> None:
-        """Finds no difference, on any node: one whose daemon has just come back may still be on its way to a manager."""
+        """Assert that the doctor finds no drift on any node. Retries while a restarted daemon is still reconnecting to a manager."""
         deadline = time.monotonic() + SETTLE_TIMEOUT * load_factor()
         while missing := self._unseen(down) - set(down):
             assert time.monotonic() < deadline, f"nobody reaches {sorted(missing)}"
 
     def _unseen(self, down: Sequence[str]) -> set[str]:
-        """Nodes that did not answer the doctor."""
+        """Run the doctor, assert that it finds no drift, and return the nodes that it could not reach."""
         host = self._random.choice(self._running(down))
         status, text = fetch_raw(host, "POST", "/shoal/v1/doctor", {}, timeout=60)
         found = json.loads(text)
@@ -334,7 +341,7 @@ class _Run:
         self._doctor()
 
     def _cut_power(self, host: Host) -> None:
-        """Its guests do not come back; its tasks do, somewhere."""
+        """Power-cycle a host. Its attached containers are lost, and its tasks are rescheduled."""
         self._probes.drop([member.id for member in self._probes.members if member.host == host.name])
         host.kill()
         lost = self._plan.lose(host.name)
@@ -347,7 +354,7 @@ class _Run:
             self._ask(host, "DELETE", f"/containers/{name}?force=1")
 
     def _partition(self, host: Host) -> None:
-        """Whoever is on the same side reaches one another all the time; the cut off node knows what it last heard."""
+        """Isolate a host and check that each side stays connected internally. The isolated node relies on its last known state."""
         seconds = self._random.uniform(*PARTITION_DURATION_RANGE)
         self._made.cut(host.name)
         try:
@@ -365,18 +372,18 @@ class _Run:
             assert not wrong, wrong[:6]
         time.sleep(0.5)
 
-    # -- the hosts
+    # -- hosts
 
     def _running(self, down: Sequence[str] = ()) -> list[Host]:
         return [host for host in self._made.hosts if host.name not in down]
 
     def _manager(self) -> Host:
-        """One that answers."""
+        """Return a random host whose manager is running."""
         answering = [host for host in self._made.managers if host.state() == "running" and host.manager is not None]
         return self._random.choice(answering)
 
     def _ask(self, host: Host, method: str, path: str, body: Any = None) -> Any:
-        """What a cluster between two leaders cannot answer is asked again."""
+        """Call the API and return the response body. Retries while the cluster is unavailable, such as during a leader election."""
         deadline = time.monotonic() + SETTLE_TIMEOUT * load_factor()
         while True:
             try:

@@ -1,4 +1,4 @@
-"""A short run. More and longer ones: `python -m tests.joins --help`."""
+"""Runs a short join-and-leave stress test. For longer runs, see `python -m tests.joins --help`."""
 
 from pathlib import Path
 

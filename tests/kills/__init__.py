@@ -1,4 +1,5 @@
-"""The daemon killed (-9) in the middle of what it does with images, again and again: whatever it was, all that is left is whole.
+"""Tests crash consistency of the image store by repeatedly sending SIGKILL to the daemon during image operations.
 
-`python -m tests.kills --help`. `work` is what it does, `fsck` looks at the files, `run` brings both together.
+tests/kills/work.py defines the operations, tests/kills/fsck.py checks the files, and tests/kills/run.py combines them. See
+`python -m tests.kills --help`.
 """

@@ -1,4 +1,7 @@
-"""`python -m tests.kills --seed N --rounds M`, as root."""
+"""Kill the daemon during image operations and check the image store. Requires root.
+
+Usage: `python -m tests.kills --seed N --rounds M`.
+"""
 
 import argparse
 import sys

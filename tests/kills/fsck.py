@@ -1,4 +1,4 @@
-"""What an image store holds on disk, looked at from outside: sentences on everything that is not whole."""
+"""Checks an image store's files independently of the daemon, and describes each inconsistency."""
 
 import hashlib
 import json
@@ -7,7 +7,7 @@ from pathlib import Path
 
 
 def fsck(root: Path) -> list[str]:
-    """`root`: of a daemon that has started and does nothing. Pulls and uploads that may go on later are none of it."""
+    """Return the inconsistencies under `root`, whose daemon must be started and idle. Resumable pulls and uploads are ignored."""
     return [
         *_check_blobs(root / "images"),
         *_check_layers(root),

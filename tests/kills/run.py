@@ -1,4 +1,4 @@
-"""Rounds of one deed each, in whose middle the daemon is killed; after each the store is looked at."""
+"""Runs rounds that each start one image operation, kill the daemon during it, and check the store."""
 
 import random
 import sys
@@ -14,7 +14,10 @@ from tests.kills.work import CLUSTER_REGISTRY_PORT, UPSTREAM_PORT, ImageWorkload
 
 
 def run_kill_rounds(seed: int, rounds: int, disk: Path = TMPFS_DIR) -> None:
-    """Raises AssertionError with what is not whole. A seed means the same deeds; when each is killed the machine decides, too."""
+    """Run the rounds, and raise AssertionError on any inconsistency.
+
+    The seed determines the operations, but the point at which each is interrupted also depends on the machine's timing.
+    """
     rng = random.Random(seed)
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm")))
@@ -27,7 +30,7 @@ def run_kill_rounds(seed: int, rounds: int, disk: Path = TMPFS_DIR) -> None:
             kind = rng.choice(work.kinds)
             after = rng.uniform(0, 1.2 * takes[kind])
             process = work.do(kind)
-            time.sleep(after)  # that is what is tried: any moment
+            time.sleep(after)  # the test varies the time of the kill
             node.kill()
             process.wait(60)
             node.start()
@@ -46,7 +49,7 @@ def _time_uninterrupted(work: ImageWorkload, kind: str) -> float:
 
 
 def _assert_store_empties(node: Daemon) -> None:
-    """Once all is removed, no image's bytes are left but those of the cluster's registry."""
+    """Remove all images and assert that no layer remains and that the store and the cluster's registry are still consistent."""
     node.docker("rm", "holder")
     for image in set(node.docker("images", "-aq").split()):
         node.docker("rmi", "-f", image, check=False)

@@ -1,4 +1,4 @@
-"""Many clients at once pull, run, commit and push images that others remove: who is refused is told why, and all that is left is whole."""
+"""Tests that clients which concurrently pull, run, commit, push and remove images cause no internal errors or store corruption."""
 
 import random
 from concurrent.futures import ThreadPoolExecutor
@@ -26,7 +26,7 @@ def test_concurrent_image_use_and_removal_keeps_store_consistent(tmp_path: Path)
 
 
 def _run_client(node: Daemon, number: int) -> None:
-    """What fails because of another client is no matter."""
+    """Run random image commands, ignoring failures because other clients can cause them."""
     rng, name = random.Random(number), f"client{number}"
     made = f"localhost:{CLUSTER_REGISTRY_PORT}/{name}"
     for _ in range(OPERATIONS_PER_CLIENT):

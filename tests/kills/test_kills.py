@@ -1,4 +1,4 @@
-"""A few kills. More of them: `python -m tests.kills --help`."""
+"""Runs a few kill rounds. For more, see `python -m tests.kills --help`."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What a daemon does with images, one thing at a time, each on content of its own."""
+"""Defines the image operations to interrupt. They run one at a time, each on its own content."""
 
 import http.client
 import json
@@ -15,7 +15,7 @@ from tests.harness.daemon import REPO, Daemon
 from tests.harness.images import archive, busybox_archive, busybox_layer, layer
 from tests.harness.machine import run_in_netns
 
-UPSTREAM_PORT, CLUSTER_REGISTRY_PORT = 5001, 5000  # ports of a registry beside the daemon, and of the cluster's own
+UPSTREAM_PORT, CLUSTER_REGISTRY_PORT = 5001, 5000  # an external registry and the cluster's own
 IMAGE_COUNT = 3
 _DOCKERFILE = (
     "FROM busybox\nRUN echo {0} >/one && rm /etc/group\nCOPY file /two\nFROM busybox\nCOPY --from=0 /two /one /\n"
@@ -23,7 +23,7 @@ _DOCKERFILE = (
 
 
 class ImageWorkload:
-    """`do` starts one of `kinds`; its process may be left to fail when the daemon dies."""
+    """Starts image operations. `do` returns the client process for one of `kinds`, which may fail when the daemon is killed."""
 
     def __init__(self, node: Daemon, folder: Path, rng: random.Random) -> None:
         self._node = node
@@ -44,9 +44,9 @@ class ImageWorkload:
         return list(self._kinds)
 
     def prepare(self) -> None:
-        """Images in the upstream, and busybox here."""
+        """Push test images to the upstream registry, and load busybox locally."""
         self._node.docker("load", "-i", str(busybox_archive()))
-        self._node.docker("create", "--name", "holder", "busybox")  # so that busybox outlives what is pruned
+        self._node.docker("create", "--name", "holder", "busybox")  # keeps busybox from being pruned
         for number in range(IMAGE_COUNT):
             name = f"localhost:{UPSTREAM_PORT}/up:{number}"
             layers = [busybox_layer(), *(layer({f"data-{n}": self._rng.randbytes(1 << 20)}) for n in range(4))]
@@ -108,7 +108,7 @@ class ImageWorkload:
 
 
 def list_registry_tags(node: Daemon) -> list[tuple[str, str]]:
-    """(repository, tag) of all that the cluster's registry has."""
+    """Return every (repository, tag) in the cluster's registry."""
     found = []
     for repository in _get(node, "_catalog")["repositories"]:
         found += [(repository, tag) for tag in _get(node, f"{repository}/tags/list")["tags"]]
@@ -116,7 +116,7 @@ def list_registry_tags(node: Daemon) -> list[tuple[str, str]]:
 
 
 def check_registry_images(node: Daemon) -> list[str]:
-    """What of the cluster's registry cannot be had as its tags say: every image is fetched and compared by skopeo."""
+    """Fetch and verify every tagged image in the cluster's registry with skopeo, and return the errors."""
     found = []
     for repository, tag in list_registry_tags(node):
         name = f"docker://localhost:{CLUSTER_REGISTRY_PORT}/{repository}:{tag}"

@@ -1,4 +1,4 @@
-"""Clients of programs in Node.js against a daemon of their own: `make test-node`."""
+"""Tests Node.js Docker clients against a dedicated daemon. Run with `make test-node`."""
 
 import os
 import subprocess
@@ -25,7 +25,7 @@ def shoald(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
 
 @pytest.mark.parametrize("client", ["dockerode", "testcontainers"])
 def test_nodejs_client_suite_passes(shoald: Daemon, client: str) -> None:
-    """In the daemon's network namespace, where its published ports are."""
+    """The client runs in the daemon's network namespace so that it can reach published ports."""
     done = subprocess.run(
         shoald.inside("node", "--test", "--test-reporter=spec", f"{client}.test.js"),
         cwd=Path(__file__).parent,

@@ -1,4 +1,4 @@
-"""A simulated cluster: the real loops on a store in memory, virtual time, and workers that accept, run and fail tasks."""
+"""Simulates a cluster in virtual time: the real control loops on an in-memory store, with fake workers that run and fail tasks."""
 
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime, timedelta
@@ -46,7 +46,7 @@ STARTUP_STATES = (TaskState.ACCEPTED, TaskState.PREPARING, TaskState.READY, Task
 
 
 class Simulation:
-    """`commit` is what users and workers do; `settle` lets the loops work until nothing is left to do now."""
+    """Simulates a cluster. `commit` applies a change from a user or worker, and `settle` runs the control loops until they are idle."""
 
     def __init__(self, seed: int = 0) -> None:
         self.random = Random(seed)
@@ -54,10 +54,10 @@ class Simulation:
         self._machine = StateMachine()
         self._number = 0
         self.queue = WorkQueue(all_loops(self.new_id, silence=self.silence))
-        self._lost: dict[str, datetime] = {}  # nodes that nothing is heard of, and since when
+        self._lost: dict[str, datetime] = {}  # time of each lost node's last heartbeat
         self.fails: Callable[[Task], bool] = lambda task: False
-        self.rejects: Callable[[Task], bool] = lambda task: False  # it cannot be prepared
-        self.interrupt: Callable[[], None] = lambda: None  # what others commit while the loops think
+        self.rejects: Callable[[Task], bool] = lambda task: False  # true if preparing the task fails
+        self.interrupt: Callable[[], None] = lambda: None  # simulates a concurrent commit during a reconcile
         self.commit(
             Put(Cluster(id="cluster")),
             Put(Network(id="ingress", spec=NetworkSpec(name="ingress", driver="overlay", ingress=True))),
@@ -65,7 +65,7 @@ class Simulation:
         self.queue.start(self.view)
 
     def silence(self, node_id: str) -> float:
-        """For how many seconds nothing was heard of the node."""
+        """Return the seconds since the node's last heartbeat."""
         since = self._lost.get(node_id)
         return (self.now - since).total_seconds() if since else 0.0
 
@@ -99,7 +99,7 @@ class Simulation:
         raise AssertionError("the loops do not come to rest")
 
     def advance(self, seconds: float) -> None:
-        """Let time pass; loops act at their moments, workers in between."""
+        """Advance virtual time, and run the control loops and the workers at each scheduled wakeup."""
         end = self.now + timedelta(seconds=seconds)
         self.settle()
         self.work()
@@ -110,7 +110,7 @@ class Simulation:
             self.work()
 
     def work(self, rounds: int = 1000) -> None:
-        """Workers do all they can."""
+        """Step all tasks until none can progress, for at most `rounds` rounds."""
         for _ in range(rounds):
             moved = [self.step(task) for task in list(self.view.all(Task))]
             self.settle()
@@ -118,7 +118,7 @@ class Simulation:
                 return
 
     def step(self, task: Task) -> bool:
-        """One task's worker does one thing. Returns whether there was something to do."""
+        """Advance the task by one state as its worker would, and return whether it changed."""
         present = self.view.get(Task, task.id)
         node = self.view.get(Node, task.node_id)
         if present is None or node is None or node.status.state != "ready":
@@ -194,7 +194,7 @@ class Simulation:
         return service
 
     def health(self) -> ServiceHealth:
-        """How the service "web" is doing; that it has started is asked by what depends on it."""
+        """Return the health of the service "web", with `started` cleared because only dependent services use it."""
         return replace(assess_health(self.view, self.service("web")), started=False)
 
     def tasks(self, service: str) -> Sequence[Task]:

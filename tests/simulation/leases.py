@@ -1,7 +1,8 @@
-"""A volume's home, two nodes with copies and three managers in virtual time, with everything that may go wrong between them.
+"""Simulates fencing in virtual time with a volume's primary, two replica nodes and three managers, under arbitrary faults.
 
-What decides is the real thing: Liveness and Certainty of the managers, the home's deadlines and its guard, the copies' promises. Raft is
-replaced by what it guarantees, at its worst: a manager that was replaced believes in itself until it hears otherwise, however long that is.
+The decisions come from production code: the managers' liveness and heartbeat tracking, the primary's deadlines and watchdog, and
+the leases that replicas grant. Raft is reduced to its weakest guarantees: a deposed leader keeps acting as leader until it learns
+of the new term, however long that takes.
 """
 
 from __future__ import annotations
@@ -28,11 +29,11 @@ from worker.lease.terms import FencingDeadline
 STEP_SECONDS = 0.2  # seconds
 MANAGERS, NODES = ("m1", "m2", "m3"), ("a", "b", "c")
 HEARTBEAT_INTERVAL = 1.0
-CONNECTION_TIMEOUT = 20.0  # seconds after which a connection over a cut link is given up
+CONNECTION_TIMEOUT = 20.0  # seconds until a message on a cut link is dropped
 
 
 class CommittedState:
-    """What the managers have agreed on, up to a revision."""
+    """Holds the managers' committed state at one revision."""
 
     def __init__(self, revision: int, nodes: dict[str, Node], home: VolumeHome) -> None:
         self.revision, self.nodes, self.home = revision, nodes, home
@@ -45,7 +46,7 @@ class CommittedState:
 
 
 class Host:
-    """`frozen`: until when it stands still. Its clock goes on, a little too fast or too slow, from wherever it began."""
+    """Models a machine whose clock has a random offset and drift. It is frozen until the time `frozen`, but its clock keeps running."""
 
     def __init__(self, world: FencingWorld, name: str) -> None:
         self.world, self.name = world, name
@@ -66,11 +67,11 @@ class Host:
 
 
 class Manager(Host):
-    """Also the Store that its own parts see."""
+    """Models a manager, and also acts as the store for its own components."""
 
     def __init__(self, world: FencingWorld, name: str) -> None:
         super().__init__(world, name)
-        self.believes = 0  # the term in which it thinks that it leads
+        self.believes = 0  # term in which it believes it leads, or 0
         self.start()
 
     def start(self) -> None:
@@ -93,7 +94,7 @@ class Manager(Host):
         if world.reaches_quorum(self):
             self.state = world.states[-1] if world.rng.random() < 0.7 else self.state
             if self.believes != world.term:
-                self.believes = 0  # it hears of the new one
+                self.believes = 0  # it learns of the new term
         self.liveness.account_for_stalls(DEFAULT_GRACE_PERIOD)
         if self.believes and world.rng.random() < 0.15:
             asked, term = self.clock(), self.believes
@@ -105,7 +106,7 @@ class Manager(Host):
             self._lead()
 
     def _pass_on(self) -> None:
-        """Whom it heard, to who leads as far as it knows: that may be one that leads no more."""
+        """Forward received heartbeats to a manager that believes it leads, which may be a deposed leader."""
         news, signs = sorted(self.liveness._unforwarded), self.liveness.acks.take_pending()
         self.liveness._unforwarded.clear()
         leaders = [other for other in self.world.managers if other.believes and other is not self]
@@ -140,18 +141,21 @@ class Session:
 
 
 class Worker(Host):
-    """`writes`: its task with the volume runs. Its guard goes on when the daemon is dead, and stands still only with the whole host."""
+    """Models a worker. `writes` is true while its task that mounts the volume runs.
+
+    The watchdog keeps running when the daemon is dead, and pauses only when the whole host is frozen.
+    """
 
     def __init__(self, world: FencingWorld, name: str) -> None:
         super().__init__(world, name)
-        self.hung = 0.0  # until when its daemon stands still, or is dead
+        self.hung = 0.0  # the daemon is hung or dead until this time
         self.writes = False
         self.known, self.home = LeaseClock(), world.states[0].home
         self.guard = FencingWatchdog(lambda term: None, self._end)
         self.start()
 
     def start(self) -> None:
-        """A new daemon: it has what is on its disk, and the guard's times."""
+        """Start a new daemon, which keeps only the state on disk and the watchdog's timestamps."""
         self.session: Session | None = None
         self._beat = 0.0
         self._asked = 0.0
@@ -207,19 +211,19 @@ class Worker(Host):
     def _dial(self) -> None:
         manager = self.world.rng.choice(self.world.managers)
         if self.world.linked(self, manager) and self.world.linked(manager, self) and self.world.reaches_quorum(manager):
-            manager.state = self.world.states[-1]  # its barrier
+            manager.state = self.world.states[-1]  # read barrier
             self.session, self._heard = Session(manager, self.world.lives[manager.name]), self.world.now
             manager.liveness.record_local_heartbeat(self.name)
 
     def _arrived(self, session: Session, at: float) -> None:
-        """At the manager, as its session does."""
+        """Handle a heartbeat on the manager, as a dispatcher session does."""
         manager, state = session.manager, session.manager.state
         if session.life != self.world.lives[manager.name]:
             return
         manager.liveness.record_local_heartbeat(self.name)
         manager.liveness.acks.record_heartbeat(session.sign, at)
         if session.told != state.home:
-            if self.world.rng.random() < 0.5:  # it is told a little later
+            if self.world.rng.random() < 0.5:  # otherwise the update is sent later
                 session.told = home = state.home
                 self.world.send(manager, self, lambda: self._told(session, home), after=session)
             known = 0.0
@@ -238,7 +242,7 @@ class Worker(Host):
             self.known.last_acked_heartbeat = max(self.known.last_acked_heartbeat, known)
 
     def _ask(self) -> None:
-        """All who could take its place, as asking.py does."""
+        """Request a lease from every replica that could be promoted, as worker/lease/asking.py does."""
         if self.clock() - self._asked < lease_duration([self.home]) / 12:
             return
         asked = self._asked = self.clock()
@@ -270,7 +274,7 @@ class FencingWorld:
         self.folder = folder
         self.now = 0.0
         self.cut: set[tuple[str, str]] = set()  # (from, to)
-        self.slow = 2.0  # seconds that a message may take
+        self.slow = 2.0  # maximum message delay in seconds
         self.term = 0
         self.lives = dict.fromkeys(MANAGERS, 0)
         after = self.rng.choice((15, 20, 60))
@@ -280,7 +284,7 @@ class FencingWorld:
         nodes = {name: Node(id=name, status=NodeStatus(state="ready"), version=Version(index=1)) for name in NODES}
         self.states = [CommittedState(1, nodes, home)]
         self._mail: list[tuple[float, Host, Host, Callable[[], None]]] = []
-        self._last: dict[int, float] = {}  # by session: when its last message arrives, as they stay in order
+        self._last: dict[int, float] = {}  # last arrival time per session, to preserve order
         self.managers = [Manager(self, name) for name in MANAGERS]
         self.workers = [Worker(self, name) for name in NODES]
         self.written = dict.fromkeys(NODES, 0)
@@ -290,7 +294,7 @@ class FencingWorld:
     def hosts(self) -> Iterator[Host]:
         yield from (*self.managers, *self.workers)
 
-    # -- what managers agree on
+    # -- consensus
 
     def reaches_quorum(self, manager: Manager) -> bool:
         there = [m for m in self.managers if m.moves and self.linked(manager, m) and self.linked(m, manager)]
@@ -304,7 +308,7 @@ class FencingWorld:
             leader.believes, leader.state = self.term, self.states[-1]
 
     def commit(self, manager: Manager, node: Node, home: VolumeHome | None = None) -> None:
-        """It is on its way for a while, and fails where the node, or the leader, is another one then."""
+        """Commit after a delay, unless the node record, the term or the volume's epoch has changed, or quorum is lost by then."""
         term = manager.believes
 
         def apply_commit() -> None:
@@ -327,7 +331,10 @@ class FencingWorld:
         self.send(host, host, action)
 
     def send(self, one: Host, other: Host, action: Callable[[], None], after: object = None) -> None:
-        """Until the link is whole and the other host moves, it waits; `after`: behind what else was sent for that."""
+        """Queue a message, which waits while the link is cut or the receiver is paused.
+
+        Messages with the same `after` key keep their order.
+        """
         arrives = self.now + self.rng.choice((0.0, 0.0, 0.1, self.slow)) * self.rng.random()
         if after is not None:
             arrives = self._last[id(after)] = max(arrives, self._last.get(id(after), 0.0))

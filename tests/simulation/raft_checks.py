@@ -1,4 +1,4 @@
-"""What must hold in a Raft group after every step (thesis, figure 3.2), and what clients may rely on."""
+"""Checks Raft's safety properties after every step (Raft thesis, figure 3.2) and the guarantees made to clients."""
 
 from collections.abc import Iterable
 
@@ -6,28 +6,28 @@ from manager.raft.core import Entry, Role
 from manager.raft.core.state import State
 from tests.simulation.raft_member import Member
 
-# The index before its first entry, that one's term, the commit index, the entries.
+# (index before the first entry, term at that index, commit index, entries)
 LogState = tuple[int, int, int, list[Entry]]
 
 
 class SafetyChecks:
     def __init__(self) -> None:
-        self.leaders: dict[int, str] = {}  # term → who led in it
+        self.leaders: dict[int, str] = {}  # term → leader
         self.votes: dict[tuple[str, int], str] = {}
-        self.entries: dict[tuple[int, int], tuple[Entry, int]] = {}  # (index, term) → entry, term before it
+        self.entries: dict[tuple[int, int], tuple[Entry, int]] = {}  # (index, term) → (entry, previous term)
         self.committed: dict[int, Entry] = {}
-        self.committed_in: dict[int, int] = {}  # index → the term in which that was first seen
+        self.committed_in: dict[int, int] = {}  # index → term in which the commit was first seen
         self.applied: dict[int, Entry] = {}
-        self._logs: dict[str, LogState] = {}  # as they were when they were last looked at
-        # Leaders' logs, the term, how many committed entries they were held against.
+        self._logs: dict[str, LogState] = {}  # each member's log at the last check
+        # Each leader's log, term and number of committed entries at the last leader completeness check.
         self._complete: dict[str, tuple[LogState, int, int]] = {}
 
     def vote(self, voter: str, term: int, candidate: str) -> None:
-        """One vote per member and term, whatever it forgot."""
+        """Assert that a member votes at most once per term, even across crashes."""
         assert self.votes.setdefault((voter, term), candidate) == candidate, f"{voter} votes twice in term {term}"
 
     def apply(self, entry: Entry, term: int) -> None:
-        """State machine safety: all apply the same entry at the same index."""
+        """Assert state machine safety: all members apply the same entry at each index."""
         assert self.applied.setdefault(entry.index, entry) == entry, (
             f"two different entries are applied at {entry.index}"
         )
@@ -79,15 +79,18 @@ class SafetyChecks:
 
 
 def _checked_prefix_length(before: LogState | None, now: LogState) -> int:
-    """How many of the first entries, and what is known of them, are as they were."""
+    """Return the number of leading entries that were already checked as committed and have not changed."""
     if before is None or before[:2] != now[:2] or now[3][: len(before[3])] != before[3]:
         return 0
     return max(min(before[2] - before[0], len(before[3])), 0)
 
 
 class ClientHistory:
-    """Linearizability of what clients were told. All operations have a place in the log's order (a write its index, a
-    read the index it saw); an operation that begins after another ended must have its place behind it."""
+    """Checks that the results returned to clients are linearizable.
+
+    Every operation has a position in the log: a write's own index, or the index that a read observed. An operation that starts
+    after another one has finished must not be ordered before it.
+    """
 
     def __init__(self) -> None:
         self._floor = 0
@@ -95,7 +98,7 @@ class ClientHistory:
         self.reads = 0
 
     def begin(self) -> int:
-        """The place that an operation beginning now must not fall behind."""
+        """Return the lowest log position allowed for an operation that starts now."""
         return self._floor
 
     def write_ended(self, operation: int, begun: int, index: int) -> None:

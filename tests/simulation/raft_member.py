@@ -1,4 +1,4 @@
-"""One simulated member: the real core, a disk that can lose what was not synced, and a machine of registers."""
+"""Simulates one Raft member: the real core, a disk that can lose unsynced writes, and a register state machine."""
 
 from collections.abc import Callable
 from random import Random
@@ -22,7 +22,7 @@ from manager.raft.core import (
 )
 from manager.raft.core.messages import VoteReply
 
-TICK_INTERVALS = (6, 9, 10, 11, 30)  # units of time between two ticks
+TICK_INTERVALS = (6, 9, 10, 11, 30)  # time units between ticks
 SETTINGS = Settings(election=10, heartbeat=2, batch=200, window=4, snapshot_patience=20)
 
 encode: Callable[[Any], bytes] = msgspec.msgpack.encode
@@ -30,7 +30,7 @@ decode: Callable[[bytes], Any] = msgspec.msgpack.decode
 
 
 class Disk:
-    """What survives a crash. A write in flight when the power goes is there as a whole or not at all."""
+    """Holds the state that survives a crash. A write in flight during a crash is applied completely or not at all."""
 
     def __init__(self, config: Config) -> None:
         self.hard_state = HardState()
@@ -59,7 +59,7 @@ class Disk:
 
 
 class Registers:
-    """The state machine: one value per key. An operation that arrives twice counts once."""
+    """Implements the state machine: one value per key, with duplicate operations applied only once."""
 
     def __init__(self) -> None:
         self.values: dict[str, int] = {}
@@ -81,7 +81,10 @@ class Registers:
 
 
 class Member:
-    """`world` carries messages and time (see World in raft_world.py); `pump` is what manager/raft/node.py does."""
+    """Drives one Raft core.
+
+    `world` (tests/simulation/raft_world.py) provides the network and time, and `pump` mirrors manager/raft/node.py.
+    """
 
     def __init__(self, world: Any, id: str, config: Config, rng: Random) -> None:
         self.id = id
@@ -89,9 +92,9 @@ class Member:
         self.rng = rng
         self.disk = Disk(config)
         self.incarnation = "first"
-        self.tick_every = rng.choice(TICK_INTERVALS)  # clocks of members differ
+        self.tick_every = rng.choice(TICK_INTERVALS)  # members' clocks run at different rates
         self.disk_delay = rng.choice((1, 1, 3, 30))
-        self.life = 0  # goes up with every crash: what was scheduled before is void
+        self.life = 0  # incremented on each crash to cancel scheduled actions
         self.core: Core | None = None
         self.start()
 
@@ -103,7 +106,7 @@ class Member:
     def leads(self) -> bool:
         return self.core is not None and self.core.state.role is Role.LEADER
 
-    # -- life
+    # -- lifecycle
 
     def start(self) -> None:
         durable = self.disk.load()
@@ -114,7 +117,7 @@ class Member:
         self.reads: dict[int, Any] = {}  # ticket → operation
         self.waiting_reads: list[tuple[int, Any]] = []
         self.core = Core(self.id, durable, self.rng, SETTINGS)
-        self.incarnations: dict[str, str] = {}  # of the others, as the transport knows them
+        self.incarnations: dict[str, str] = {}  # peers' incarnations as the transport knows them
         self._config = Config()
         self.world.after(self.tick_every, self, self.tick)
 
@@ -125,11 +128,11 @@ class Member:
         self.life += 1
 
     def remembered(self) -> Config:
-        """The configuration that it would start with."""
+        """Return the configuration that the member would load on restart."""
         return Core(self.id, self.disk.load(), Random(0), SETTINGS).state.config
 
     def lose_disk(self) -> None:
-        """All that was on it is gone; what comes back is another life, that waits to be added."""
+        """Crash and erase the disk. The member restarts as a new incarnation that must be added again."""
         self.crash()
         self.disk = Disk(Config())
         self.incarnation += "+"
@@ -145,7 +148,7 @@ class Member:
         self.core.step(message)
         self.pump()
 
-    # -- the driver
+    # -- driver
 
     def pump(self) -> None:
         self._learn_incarnations()

@@ -1,4 +1,7 @@
-"""A group of members in virtual time with a hostile network, failing machines and clients. One seed, one history."""
+"""Simulates a Raft group in virtual time with an unreliable network, failing machines and clients.
+
+Each seed gives one reproducible run.
+"""
 
 import heapq
 from collections.abc import Callable
@@ -18,11 +21,11 @@ MEMBER_IDS = ("a", "b", "c", "d", "e")
 
 class Operation(msgspec.Struct):
     number: int
-    begun: int  # see History.begin
+    begun: int  # log position at the start of the operation
 
 
 class RaftWorld:
-    """Time is in small units; a member's tick is about ten of them."""
+    """Runs the members, the network and the clients. Time is in abstract units, and a member ticks about every ten of them."""
 
     def __init__(self, seed: int) -> None:
         self.rng = Random(seed)
@@ -33,7 +36,7 @@ class RaftWorld:
         self.loss = self.rng.choice((0.0, 0.02, 0.2))
         self.doubling = self.rng.choice((0.0, 0.1))
         self.longest_delay = self.rng.choice((5, 20, 80))
-        self.cut: set[tuple[str, str]] = set()  # (from, to) that loses everything
+        self.cut: set[tuple[str, str]] = set()  # (from, to) links that drop all messages
         self._queue: list[tuple[int, int, Member | None, int, Callable[[], None]]] = []
         self._number = 0
         self._operations = 0
@@ -42,7 +45,7 @@ class RaftWorld:
         voters = MEMBER_IDS[: self.rng.choice((1, 3, 3, 5))]
         self._first_config = Config(frozenset(voters), incarnations=dict.fromkeys(voters, "first"))
         self.members = {id: self._member(id, self._first_config) for id in voters}
-        self.reborn: Member | None = None  # whose disk was lost, until the group knows
+        self.reborn: Member | None = None  # member that lost its disk, until it votes again
 
     def _member(self, id: str, config: Config) -> Member:
         return Member(self, id, config, Random(self.rng.random()))
@@ -50,7 +53,7 @@ class RaftWorld:
     # -- time
 
     def after(self, delay: int, member: Member | None, action: Callable[[], None]) -> None:
-        """Do `action` later, unless `member` crashed by then."""
+        """Schedule `action` after `delay`. It is skipped if `member` crashes first."""
         self._number += 1
         life = member.life if member else 0
         heapq.heappush(self._queue, (self.now + delay, self._number, member, life, action))
@@ -67,7 +70,7 @@ class RaftWorld:
     def validate(self) -> None:
         self.checks.validate(self.members.values())
 
-    # -- the network
+    # -- network
 
     def carry(self, message: Message) -> None:
         if (message.sender, message.to) in self.cut or self.rng.random() < self.loss:
@@ -78,7 +81,7 @@ class RaftWorld:
             self.after(1 + self.rng.randrange(self.longest_delay), None, lambda: self._arrive(message, *incarnations))
 
     def _arrive(self, message: Message, sender: str, meant: str) -> None:
-        """Messages for another life are refused, as by the real transport."""
+        """Deliver a message unless it is addressed to another incarnation, as the real transport does."""
         member = self.members.get(message.to)
         if member is not None and member.up and member.incarnation == meant:
             member.incarnations[message.sender] = sender
@@ -87,7 +90,7 @@ class RaftWorld:
     # -- clients
 
     def write(self) -> None:
-        """Some client writes through some member."""
+        """Propose a client write through a random member."""
         member = self.rng.choice([*self.members.values()])
         if member.core is not None:
             self._operations += 1
@@ -105,7 +108,7 @@ class RaftWorld:
             member.pump()
 
     def applied(self, member: Member, number: int) -> None:
-        """The member that proposed a write has applied it: its client is told."""
+        """Acknowledge a write to its client once the member that proposed it has applied it."""
         proposer, operation = self._writes.get(number, (None, None))
         if operation is not None and proposer is member:
             del self._writes[number]
@@ -137,14 +140,14 @@ class RaftWorld:
             self.after(self.rng.randrange(1, 600), None, lambda: self._restart(member))
 
     def _lose_sight(self, id: str) -> None:
-        """Those who had a line to a member notice that it broke, or not."""
+        """Report a broken connection to member `id` to a random subset of the members."""
         for other in self.members.values():
             if other.core is not None and self.rng.random() < 0.5:
                 other.core.report_disconnect(id)
                 other.pump()
 
     def break_lines(self) -> None:
-        """Though nobody died."""
+        """Report broken connections to a member without crashing it."""
         self._lose_sight(self.rng.choice([*self.members]))
 
     def _restart(self, member: Member) -> None:
@@ -152,7 +155,7 @@ class RaftWorld:
             member.start()
 
     def partition(self) -> None:
-        """Cut a leader off, or the group in two, or only some one-way paths."""
+        """Isolate the leader, split the group in two, or cut random one-way links."""
         ids = list(self.members)
         kind = self.rng.randrange(3)
         if kind < 2:
@@ -165,7 +168,7 @@ class RaftWorld:
         self.cut = set()
 
     def change(self) -> None:
-        """Whoever leads adds, promotes or removes a member; while a disk is lost, only the one that had it."""
+        """Make each leader add, promote or remove a member. After a disk loss, only the affected member is changed."""
         for member in [m for m in self.members.values() if m.leads]:
             assert member.core is not None
             config, id = member.core.state.config, self.rng.choice(MEMBER_IDS)
@@ -185,7 +188,7 @@ class RaftWorld:
         return Config(config.voters, config.learners | {id} - config.voters, incarnations=incarnations)
 
     def _mended(self, config: Config) -> Config:
-        """The next step for the member that lost its disk: out, then a learner, then a voter."""
+        """Return the next configuration for replacing the member that lost its disk: removed, then learner, then voter."""
         assert self.reborn is not None
         id, incarnation = self.reborn.id, self.reborn.incarnation
         if id in config.members and config.incarnations[id] != incarnation:
@@ -196,7 +199,10 @@ class RaftWorld:
         return Config(config.voters, config.learners | {id}, incarnations=incarnations)
 
     def lose_disk(self) -> None:
-        """One at a time, and only where a quorum is left that knows of itself: more may not be asked of anybody."""
+        """Erase one voter's disk, but only one at a time and only if all other voters have persisted the committed configuration.
+
+        Raft cannot be expected to survive more than that.
+        """
         committed = self._committed_config()
         if self.reborn is not None or committed is None or len(committed.voters) < 3:
             return
@@ -208,7 +214,7 @@ class RaftWorld:
             self.after(self.rng.randrange(1, 600), None, lambda: self._restart(member))
 
     def _committed_config(self) -> Config | None:
-        """The newest one; None while a change is on its way anywhere."""
+        """Return the latest committed configuration, or None while any member has an uncommitted change."""
         end = max(self.checks.committed, default=0)
         logs = [m.disk.entries for m in self.members.values()]
         logs += [
@@ -222,7 +228,7 @@ class RaftWorld:
         return decode_config(max(configs, key=lambda e: e.index).data) if configs else self._first_config
 
     def look_after_reborn(self) -> None:
-        """It is as good as any other once its old life's place is gone and its new one votes."""
+        """Treat the member that lost its disk as recovered once its new incarnation is a voter."""
         if self.reborn is not None and (committed := self._committed_config()) is not None:
             id = self.reborn.id
             if id in committed.voters and committed.incarnations[id] == self.reborn.incarnation:
@@ -238,7 +244,7 @@ class RaftWorld:
         self.rng.choice([*self.members.values()]).disk_delay = self.rng.choice((1, 5, 60, 400))
 
     def skew(self) -> None:
-        """A member's clock goes at another pace from now on, almost stands still, or jumps ahead."""
+        """Change the rate of a random member's clock, possibly to almost zero, and sometimes make it jump ahead."""
         member = self.rng.choice([*self.members.values()])
         member.tick_every = self.rng.choice((*TICK_INTERVALS, 3, 200))
         if member.core is not None and self.rng.random() < 0.3:
@@ -246,10 +252,10 @@ class RaftWorld:
                 member.core.tick()
             member.pump()
 
-    # -- histories
+    # -- runs
 
     def ordeal(self, steps: int) -> None:
-        """Clients at work while everything goes wrong."""
+        """Run `steps` random client operations and faults."""
         acts: list[Callable[[], Any]] = [self.write] * 40 + [self.read] * 20
         acts += (
             [self.crash] * 2
@@ -266,7 +272,7 @@ class RaftWorld:
             self.run(self.rng.randrange(20))
 
     def recover(self) -> None:
-        """With all faults gone, the group elects a leader, commits a write and brings everybody up to date."""
+        """Remove all faults, then assert that the group elects a leader, commits a write and catches every member up."""
         self.heal()
         self.loss = 0.0
         self.longest_delay = 5
@@ -295,7 +301,7 @@ class RaftWorld:
         return all(m.applied == leader.core.state.log.last for m in members)
 
     def lost(self) -> set[int]:
-        """Acknowledged writes that are not in every current member's state."""
+        """Return the acknowledged writes that are missing from any current member's state."""
         leader = next(m for m in self.members.values() if m.leads and m.core)
         assert leader.core is not None
         members = [self.members[id] for id in leader.core.state.config.members]

@@ -1,4 +1,4 @@
-"""Addresses in virtual time: tasks that wait for one, on a network that is full."""
+"""Tests tasks that wait for an IP address on a full network, in virtual time."""
 
 import msgspec
 import pytest

@@ -1,4 +1,4 @@
-"""Services that follow their load, through hours of it: the real loops, and nodes that say what their tasks use."""
+"""Tests autoscaling over hours of virtual time, with the real control loops and fake nodes that report task usage."""
 
 from collections import defaultdict
 from collections.abc import Callable, Sequence
@@ -21,21 +21,21 @@ POLL_INTERVAL, MINUTE, HOUR = 10, 60, 3600
 DEFAULT_RULE = Autoscale(min=2, max=12, cpu=50)
 SHOP_ROUTES = [WebRoute(host="shop.example.com", port=80)]
 RECORDED_LOADS_DIR = Path(__file__).parents[1] / "data" / "loads"
-LoadCurve = Callable[[float], float]  # seconds → processors that all of the work needs
+LoadCurve = Callable[[float], float]  # time in seconds → total CPUs needed
 
 
 class AutoscaleWorld:
-    """Tasks have one processor each, and share the work."""
+    """Simulates an autoscaled service whose tasks have one CPU each and share the load equally."""
 
     def __init__(self, curve: LoadCurve, rule: Autoscale = DEFAULT_RULE, web: Sequence[WebRoute] = ()) -> None:
         self.cluster = Simulation()
         self.curve = curve
         self.time = 0
-        self.silent: set[str] = set()  # nodes that do not answer
-        self.queue: float | str = "no answer"  # what the address says that the rule names
-        self.visits: dict[str, float] = {}  # when each node was last asked for a web address
-        self.numbers: list[int] = []  # of tasks, after each look
-        self.short = 0  # looks at which there was more work than processors
+        self.silent: set[str] = set()  # nodes that send no load report
+        self.queue: float | str = "no answer"  # value or error from the rule's metric URL
+        self.visits: dict[str, float] = {}  # time of each node's last request to the route
+        self.numbers: list[int] = []  # replica count after each poll
+        self.short = 0  # polls at which the load exceeded capacity
         self._spent: defaultdict[str, int] = defaultdict(int)
         self.elect()
         for name in ("node0", "node1", "node2"):
@@ -48,7 +48,7 @@ class AutoscaleWorld:
         self.cluster.create("queue", ServiceSpec(name="queue", task_template=task))
 
     def elect(self) -> None:
-        """Another manager leads: it knows what is in the store."""
+        """Simulate a leader change, which discards all state that is not in the store."""
         self.following = LoadTracker()
 
     def play(self, seconds: float) -> None:
@@ -93,14 +93,14 @@ class AutoscaleWorld:
 
 
 def daily_load(time: float) -> float:
-    """Quiet nights, busy noons."""
+    """Return a daily load curve that is lowest at midnight and peaks at noon."""
     return 2.5 - 2.3 * sin(time / 24 / HOUR * 2 * pi + pi / 2)
 
 
 def test_daily_load_is_tracked_with_few_scaling_events() -> None:
     world = AutoscaleWorld(daily_load)
     world.play(12 * HOUR)
-    assert world.number == 9  # for 4.8 processors, of which each task should use half of one: a tenth more is no matter
+    assert world.number == 9  # 4.8 CPUs at a 50% target, within the 10% tolerance
     world.play(12 * HOUR)
     assert (world.number, max(world.numbers), world.short) == (2, 9, 0)
     assert world.changes <= 20
@@ -108,7 +108,7 @@ def test_daily_load_is_tracked_with_few_scaling_events() -> None:
 
 @pytest.mark.parametrize("name", ["requests", "bursts"])
 def test_recorded_load_scales_up_quickly_without_overprovisioning(name: str) -> None:
-    """Each value lasts for its 5 minutes; the highest one needs 5 processors."""
+    """Each recorded value lasts 5 minutes, and the values are scaled so that the peak needs 5 CPUs."""
     values = [*map(float, (RECORDED_LOADS_DIR / f"{name}.txt").read_text().split())]
     loads = [5 * value / max(values) for value in values]
     world = AutoscaleWorld(lambda time: loads[int(time - 1) // (5 * MINUTE)])

@@ -1,4 +1,4 @@
-"""Running tasks move to nodes that have come, a few at a time, and then all is at rest."""
+"""Tests that rebalancing moves running tasks to new nodes a few at a time and then converges."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -58,19 +58,19 @@ def request_rebalance(sim: Simulation) -> None:
 
 
 def tasks_per_node(sim: Simulation) -> list[int]:
-    """How many tasks run on each node that has some."""
+    """Return the sorted counts of running tasks on the nodes that have any."""
     tasks = (task for task in sim.view.all(Task) if task.desired_state is TaskState.RUNNING)
     return sorted(Counter(task.node_id for task in tasks if task.status.state is TaskState.RUNNING).values())
 
 
 def moves_in_progress(sim: Simulation) -> list[Task]:
-    """New tasks whose predecessor serves still."""
+    """Return the replacement tasks whose predecessor is still running."""
     found = ((task, sim.view.get(Task, task.replaces)) for task in sim.view.all(Task) if task.replaces)
     return [task for task, old in found if old and old.desired_state is TaskState.RUNNING]
 
 
 def after_each_commit(sim: Simulation, look: Callable[[], None]) -> None:
-    """Look at the state after each step of anybody's."""
+    """Call `look` after every commit."""
     commit = sim.commit
 
     def commit_and_notify(*changes: object) -> None:
@@ -216,7 +216,7 @@ def test_interrupted_rebalance_leaves_one_task_per_slot(sim: Simulation, event: 
     else:
         sim.set_node("node2" if event == "the node is lost" else old.node_id, state="down")
     sim.advance(120)
-    request_rebalance(sim)  # what is being updated is left out
+    request_rebalance(sim)  # rebalancing skips services that are being updated
     wait_until_balanced(sim)
     assert sorted(task.slot for task in sim.running("web") if not _is_on_lost_node(sim, task)) == [1, 2, 3, 4, 5, 6]
 

@@ -1,4 +1,4 @@
-"""All that a manager does as long as it leads, while its event loop is busy: whenever its lease ends, nothing keeps the loop for itself."""
+"""Tests that no leader-only component spins and starves a busy event loop, whenever the leader's lease expires."""
 
 import asyncio
 import re
@@ -44,18 +44,18 @@ NODE = "node0"
 KEYS = KeyLayout("/shoal/x")
 VAULT = Vault(bytes(32))
 LEADERSHIP_LOOP_PATTERN = re.compile(r"while True:\n(?:(?!.*\bdef ).*\n)*?.*leadership\(True\)")
-LEASE_COUNT, LEASE_DURATION = 30, 10.0  # seconds
+LEASE_COUNT, LEASE_DURATION = 30, 10.0  # number of leases, and seconds per lease
 
 
 class LeasedLog(MemoryLog):
-    """It leads by a lease, as over etcd: that is over by the clock before a timer says so."""
+    """Models lease-based leadership, as with etcd, where the lease can expire by the clock before its timer fires."""
 
     def __init__(self) -> None:
         super().__init__()
         self.election: Any = Election(None, KEYS, NODE, "10.0.0.1:2377", 4)  # type: ignore[arg-type]
 
     def lead(self, seconds: float) -> None:
-        """What the election does with a lease that it got, and never renews."""
+        """Become leader as the election does, with a lease that is never renewed."""
         loop, election = asyncio.get_running_loop(), self.election
         election._lease_deadline = loop.time() + seconds
         election._timer = loop.call_at(election._lease_deadline, election._step_down)
@@ -76,7 +76,7 @@ class LeasedLog(MemoryLog):
 
 
 class UnavailableRemote:
-    """Whatever a part asks others for. `asked` counts."""
+    """Stands in for every remote dependency. Each call increments `asked` and raises Unavailable."""
 
     def __init__(self) -> None:
         self.asked = 0
@@ -91,7 +91,7 @@ class UnavailableRemote:
 def leader_components(
     store: StateStore, log: LeasedLog, loop: VirtualTimeLoop, away: UnavailableRemote
 ) -> dict[str, Callable[[], Coroutine[Any, Any, None]]]:
-    """By the module that waits for the leadership."""
+    """Return the entry point of each leader-only component, keyed by its module path."""
     client: Any = away
     context = Context(store, Dispatcher(store, clock=loop.time), VAULT, StandaloneGroup(NODE), NODE, [])
     replica = Replica(client, KEYS, store._machine, lambda *_: None)  # type: ignore[arg-type]
@@ -111,7 +111,7 @@ def leader_components(
 
 
 def modules_awaiting_leadership() -> set[str]:
-    """Modules of managers with a loop that waits for the leadership again and again."""
+    """Return the manager modules that wait for leadership in a loop."""
     folder = Path(manager.__file__).parent
     files = {str(file.relative_to(folder)): file.read_text() for file in folder.rglob("*.py")}
     return {name for name, text in files.items() if LEADERSHIP_LOOP_PATTERN.search(text)}

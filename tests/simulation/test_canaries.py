@@ -1,4 +1,4 @@
-"""Updates that begin with a canary, step by step, in virtual time."""
+"""Tests canary updates step by step in virtual time."""
 
 from datetime import timedelta
 
@@ -36,7 +36,7 @@ def spec(image: str, replicas: int = 3, quiet: int = 0, tasks: int = 1, **update
 
 
 def deploy_versions(cluster: Simulation, before: ServiceSpec, *later: ServiceSpec) -> None:
-    """Each later spec comes once nothing more happens by itself."""
+    """Create the service, then apply each later spec after the previous one has settled."""
     cluster.create("web", before)
     for after in later:
         cluster.advance(30)
@@ -45,7 +45,7 @@ def deploy_versions(cluster: Simulation, before: ServiceSpec, *later: ServiceSpe
 
 
 def running_images(cluster: Simulation) -> list[str]:
-    """Of what runs."""
+    """Return the sorted images of the running tasks."""
     service = cluster.service("web")
     known = {**service.past_templates, service.spec_version.index: service.spec.task_template}
     containers = (known[task.spec_version.index].container_spec for task in cluster.running("web"))
@@ -111,7 +111,7 @@ def test_update_continues_automatically_after_quiet_period(cluster: Simulation) 
 
 
 def test_task_failure_restarts_quiet_period(cluster: Simulation) -> None:
-    """It may fail once in a while by these rules, and then begins anew."""
+    """The failure ratio tolerates this failure, so the update continues and the quiet period restarts."""
     deploy_versions(cluster, spec("web:1"), spec("web:2", quiet=QUIET_PERIOD, max_failure_ratio=0.5))
     cluster.advance(200)
     cluster.report(canary_task(cluster), TaskState.FAILED)
@@ -170,7 +170,7 @@ def test_clock_set_back_delays_update_by_at_most_one_quiet_period(cluster: Simul
 
 
 def test_tasks_created_during_canary_use_stable_version(cluster: Simulation) -> None:
-    """After a scale, a failure and the loss of a node."""
+    """Covers tasks created by scaling, by a task failure and by the loss of a node."""
     deploy_versions(cluster, spec("web:1"), spec("web:2"), spec("web:2", replicas=6))
     assert running_images(cluster) == ["web:1"] * 5 + ["web:2"]
     assert update_message(cluster).startswith("1 of 6 tasks has the new version, the others wait for approval")
@@ -191,7 +191,7 @@ def test_canary_lost_with_its_node_does_not_count_as_failure(cluster: Simulation
     cluster.set_node(lost.node_id, state="down")
     cluster.advance(30)
     (known,) = (task for task in cluster.tasks("web") if task.id == lost.id)
-    cluster.report(known, TaskState.FAILED)  # as a node does after a power cut
+    cluster.report(known, TaskState.FAILED)  # as a node reports after a power failure
     cluster.set_node(lost.node_id, state="ready")
     cluster.advance(330)
     assert (running_images(cluster), update_state(cluster)) == (["web:2"] * 3, "completed")
@@ -287,7 +287,7 @@ def test_global_service_keeps_one_canary_through_node_changes(cluster: Simulatio
         cluster.advance(30)
         cluster.set_node(task.node_id, state="ready")
         cluster.advance(30)
-    assert len(before & {task.id for task in cluster.running("web")}) >= 2  # but for the next canary, they were kept
+    assert len(before & {task.id for task in cluster.running("web")}) >= 2  # all were kept except the next canary
     assert (running_images(cluster), update_state(cluster)) == (["web:1"] * 3 + ["web:2"], "paused")
     approve(cluster)
     assert running_images(cluster) == ["web:2"] * 4

@@ -1,4 +1,4 @@
-"""The registry's bytes on nodes that come, go and fall over: nothing is lost by a decision, and in the end all is where it should be."""
+"""Tests registry blob replication while nodes fail, return and are removed: no decision loses data, and placement converges."""
 
 import random
 from datetime import UTC, datetime, timedelta
@@ -21,7 +21,7 @@ DIGESTS = [f"sha256:{n:064}" for n in range(6)]
 
 
 class ReplicationWorld:
-    """`has`: which nodes really have which bytes; a node that is down keeps them."""
+    """Simulates the nodes. `has` maps each digest to the nodes that actually store it, including nodes that are down."""
 
     def __init__(self, store: StateStore, seed: int, copies: int) -> None:
         self.store = store
@@ -50,7 +50,7 @@ class ReplicationWorld:
         await self.store.commit([Put(Node(id=id, status=NodeStatus(state="ready")))])
 
     async def decide(self) -> None:
-        """All loops, and what nodes that are up do about it."""
+        """Run the replication loop, then let the ready nodes fetch or delete blobs accordingly."""
         events = self.store.watch()
         while (batch := self._queue.next_batch(self.store.view())) is not None:
             await self.store.commit(batch.changes)
@@ -73,7 +73,7 @@ class ReplicationWorld:
                 has.discard(id)
 
     async def step(self) -> None:
-        """Something happens to one node."""
+        """Remove a random node, or toggle it between ready and down."""
         nodes = list(self.store.view().all(Node))
         node = self.random.choice(nodes)
         change: Put | Delete
@@ -90,7 +90,7 @@ class ReplicationWorld:
         self.now += timedelta(seconds=self.random.choice((1, 30, 90)))
 
     async def _spare(self, id: str) -> bool:
-        """Nobody removes the only node that has something."""
+        """Return whether the node can be removed without losing the only replica of a blob."""
         return all(has - {id} for has in self.has.values())
 
     def check(self) -> None:

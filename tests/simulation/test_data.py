@@ -1,6 +1,6 @@
-"""A service with two volumes, in virtual time, against a model: which data its next task has to find.
+"""Checks a service with two volumes against a model of the data that its next task must find, in virtual time.
 
-Moves change nothing of it. After a loss it is the newest copy that is there, after a restore the backup.
+Moves never change the data. After a failover it is the newest available replica, and after a restore it is the backup.
 """
 
 from contextlib import suppress
@@ -43,7 +43,7 @@ def run_replication(*volumes: SimulatedVolume, times: int = 1) -> None:
 
 
 class VolumeDataModel(RuleBasedStateMachine):
-    """`wanted`: the version that each volume has for the service; `homes`: as they were when that was last looked at."""
+    """Models the expected data. `wanted` is each volume's expected version, and `homes` is its placement at the last check."""
 
     @initialize(copies=st.integers(0, 2))
     def begin(self, copies: int) -> None:
@@ -96,7 +96,7 @@ class VolumeDataModel(RuleBasedStateMachine):
 
     @rule(name=names, on=nodes)
     def restore(self, name: str, on: str) -> None:
-        """In the place of a home that is lost."""
+        """Restore a backup on another node to replace a lost primary."""
         one = self.volumes[name]
         if on != one.home.node_id:
             with suppress(Conflict):
@@ -115,7 +115,7 @@ class VolumeDataModel(RuleBasedStateMachine):
                 assert (id, one.data[id].version) == (one.home.node_id, self.wanted[name])
 
     def _follow(self, name: str, before: VolumeHome, one: SimulatedVolume) -> None:
-        """Only a lost home takes data along."""
+        """Update the expected version after a failover. Only the loss of the primary may lose data."""
         if one.home.number > before.number and not one.is_ready(before.node_id):
             there = (
                 data for id, data in one.data.items() if id == one.home.node_id or (data.taken and one.is_ready(id))
@@ -123,12 +123,12 @@ class VolumeDataModel(RuleBasedStateMachine):
             self.wanted[name] = max((data.number, data.version) for data in there)[1]
 
     def teardown(self) -> None:
-        """Once all is well again, the service runs."""
+        """Restore all nodes and assert that the service runs again."""
         if hasattr(self, "cluster"):
             for id in NODES:
                 self.cluster.set_node(id, state="ready", availability="active")
             self.the_service_has_its_data()
-            for _ in range(20):  # a move that was given up begins again after half an hour
+            for _ in range(20):  # an aborted move is retried after 30 minutes
                 self.copy(VOLUME_NAMES, 3)
                 if self.volumes["data"].writers():
                     return

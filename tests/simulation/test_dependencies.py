@@ -1,4 +1,4 @@
-"""Services that wait for others: at the first start, at updates, and whoever leads."""
+"""Tests service dependencies at first start, during updates and across leader changes."""
 
 from random import Random
 from typing import Any
@@ -58,7 +58,7 @@ def running_versions(cluster: Simulation, service: str) -> list[int]:
 
 
 def update_services(cluster: Simulation, *specs: tuple[str, ServiceSpec]) -> None:
-    """Several services in one transaction, as a stack does it."""
+    """Update several services in one transaction, as a stack deploy does."""
     known = [(cluster.service(id), given) for id, given in specs]
     puts = [
         Put(replace(apply_service_spec(old, given), previous_spec=old.spec, update_status=None)) for old, given in known

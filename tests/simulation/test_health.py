@@ -1,4 +1,4 @@
-"""How a service is doing: what everything shows of it."""
+"""Tests the health summary that is reported for a service."""
 
 from itertools import groupby
 
@@ -30,7 +30,7 @@ def spec(
 
 
 def apply_event(cluster: Simulation, word: str) -> None:
-    """One part of a service's history. `updated`: no loop has seen it yet."""
+    """Apply one named event to the service. After `updated`, the control loops have not run yet."""
     live = [task for task in cluster.tasks("web") if not task.status.state.terminal]
     match word:
         case "starts":

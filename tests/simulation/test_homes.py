@@ -1,4 +1,4 @@
-"""Tasks of `shoal up` and their data, in virtual time: they stay together whatever happens to nodes."""
+"""Tests that tasks deployed by `shoal up` stay on the node that has their volumes when nodes fail, in virtual time."""
 
 import pytest
 from msgspec.structs import replace
@@ -37,7 +37,7 @@ def running_nodes(cluster: Simulation, service: str = "db") -> set[str]:
 
 
 def report_volumes(cluster: Simulation, **volumes: list[str]) -> None:
-    """What nodes say of their volumes."""
+    """Set the volumes that each named node reports."""
     for id, names in volumes.items():
         node = cluster.view.get(Node, id)
         assert node is not None
@@ -67,7 +67,7 @@ def test_a_task_waits_for_the_node_with_its_data(cluster: Simulation) -> None:
 
 
 def test_all_tasks_that_mount_a_volume_run_on_its_primary(cluster: Simulation) -> None:
-    """Also where all of them come at once, and nothing is anywhere yet."""
+    """This holds even if all tasks are created together, before the volume exists on any node."""
     cluster.create("db", spec(3))
     cluster.create("backup", replace(spec(2), name="backup"))
     cluster.work()
@@ -143,7 +143,7 @@ def test_removing_primary_node_places_volume_on_another_node(cluster: Simulation
 
 
 def test_no_placement_is_recorded_while_an_older_manager_exists(cluster: Simulation) -> None:
-    """It could not go on with a log that has some."""
+    """An older manager could not apply a log that contains placement records."""
     old = cluster.view.get(Node, "node0")
     assert old is not None
     engine = EngineDescription(engine_version="1")
@@ -156,7 +156,7 @@ def test_no_placement_is_recorded_while_an_older_manager_exists(cluster: Simulat
 
 
 def test_tasks_follow_reported_volumes_while_an_older_manager_exists(cluster: Simulation) -> None:
-    """Until all are upgraded, tasks follow what nodes say of their volumes."""
+    """Until all managers are upgraded, scheduling relies on the volumes that nodes report."""
     node = cluster.view.get(Node, "node0")
     assert node is not None
     old = replace(node.description, engine=EngineDescription(engine_version="29.7.0"), task_fields=[])
@@ -169,7 +169,7 @@ def test_tasks_follow_reported_volumes_while_an_older_manager_exists(cluster: Si
 
 
 def test_swarm_service_tasks_prefer_node_with_their_volume(cluster: Simulation) -> None:
-    """When they begin, and when they are updated; but they do not wait for it."""
+    """The preference applies at creation and on updates, but tasks do not wait for the node if it is down."""
     report_volumes(cluster, node0=[], node1=["shop_data"], node2=[])
     cluster.create("db", spec(labels={}))
     cluster.work()

@@ -1,4 +1,4 @@
-"""Two never write to a volume with copies, whatever is cut, frozen, killed or replaced."""
+"""Tests that a replicated volume never has two writers under partitions, freezes, crashes and leader changes."""
 
 import time
 from pathlib import Path
@@ -10,7 +10,7 @@ from tests.simulation.leases import MANAGERS, NODES, FencingWorld
 
 
 class FaultInjector:
-    """One of them about every ten seconds, until each is healed."""
+    """Injects random faults. Partitions last until they are healed or replaced."""
 
     def __init__(self, world: FencingWorld) -> None:
         self.world, self.rng = world, world.rng
@@ -32,14 +32,14 @@ class FaultInjector:
         )()
 
     def cut_node(self) -> None:
-        """One node is cut off from the managers, or from all; both ways or one."""
+        """Cut one node off from the managers or from all hosts, in one direction or both."""
         node, others = self.rng.choice(NODES), self.rng.choice((MANAGERS, (*MANAGERS, *NODES)))
         ways = self.rng.choice((1, 2, 3))
         self.world.cut |= {(node, other) for other in others if ways & 1 and other != node}
         self.world.cut |= {(other, node) for other in others if ways & 2 and other != node}
 
     def split(self) -> None:
-        """Into two sides: often the home is with a leader that leads no more."""
+        """Split the hosts into two sides, which often leaves the primary with a deposed leader."""
         side = {name for name in (*MANAGERS, *NODES) if self.rng.random() < 0.4}
         self.world.cut = {
             (x, y) for x in (*MANAGERS, *NODES) for y in (*MANAGERS, *NODES) if (x in side) != (y in side)
@@ -53,17 +53,17 @@ class FaultInjector:
         self.world.cut.clear()
 
     def freeze(self) -> None:
-        """A host, with all that is on it."""
+        """Freeze a host and everything that runs on it."""
         host = self.rng.choice([*self.world.hosts])
         host.frozen = self.world.now + self.rng.choice((1, 5, 70)) * self.rng.random()
 
     def hang(self) -> None:
-        """A node's daemon, without its containers and its guard."""
+        """Hang a node's daemon while its containers and its watchdog keep running."""
         worker = self.rng.choice(self.world.workers)
         worker.hung = self.world.now + self.rng.choice((1, 10, 100)) * self.rng.random()
 
     def kill(self) -> None:
-        """A daemon or a manager: another one follows at once, or later."""
+        """Kill a daemon or a manager, which restarts immediately or after a delay."""
         if self.rng.random() < 0.5:
             worker = self.rng.choice(self.world.workers)
             worker.start()
@@ -92,7 +92,7 @@ def simulate(world: FencingWorld, seconds: float, faults: bool = True) -> None:
 @pytest.mark.parametrize("seed", range(10))
 def test_volume_never_has_two_writers(seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     wall = Random(seed)
-    monkeypatch.setattr(time, "time", lambda: wall.uniform(0, 2e9))  # people set clocks
+    monkeypatch.setattr(time, "time", lambda: wall.uniform(0, 2e9))  # the wall clock can jump arbitrarily
     world = FencingWorld(seed, tmp_path)
     simulate(world, 600)
     world.cut.clear()

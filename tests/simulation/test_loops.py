@@ -1,4 +1,4 @@
-"""Random histories of a cluster: whatever happens, invariants hold, and once it is left alone it is as wanted."""
+"""Tests random cluster histories: invariants hold throughout, and the cluster converges to the desired state once faults stop."""
 
 from random import Random
 
@@ -62,7 +62,7 @@ def changed_spec(random: Random, spec: ServiceSpec) -> ServiceSpec:
 
 
 class RandomHistory:
-    """One random history."""
+    """Applies a seeded random sequence of user actions and faults to a simulated cluster."""
 
     def __init__(self, seed: int) -> None:
         self.random = Random(seed)
@@ -83,7 +83,7 @@ class RandomHistory:
         self.cluster.settle()
 
     def interrupt(self) -> None:
-        """Somebody else commits first: a worker often, a user seldom."""
+        """Commit a competing change during a reconcile, often from a worker and occasionally from a user."""
         view, chance = self.cluster.view, self.random.random()
         if chance < 0.1 and (tasks := list(view.all(Task))):
             self.cluster.step(self.random.choice(tasks))
@@ -131,7 +131,7 @@ class RandomHistory:
         self.cluster.advance(self.random.choice((0.1, 1, 10)))
 
     def calm(self) -> None:
-        """All nodes work and nothing fails any more."""
+        """Stop all faults, restore all nodes and let the cluster converge."""
         self.cluster.fails = self.cluster.rejects = lambda task: False
         self.cluster.interrupt = lambda: None
         for number in range(3):

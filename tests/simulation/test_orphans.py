@@ -1,4 +1,4 @@
-"""Tasks of nodes that are gone, or down for long, end as orphans; those of a node that comes back in time do not."""
+"""Tests that tasks become orphaned if their node is removed or stays down for a day, but not if it returns in time."""
 
 import pytest
 
@@ -12,7 +12,7 @@ HOUR = 3600.0
 
 @pytest.fixture
 def cluster() -> Simulation:
-    """A service with two tasks, one on each node."""
+    """Provide a cluster with two nodes that each run one task of a service."""
     made = Simulation()
     for id in ("a", "b"):
         made.add_node(id)

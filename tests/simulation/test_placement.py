@@ -1,4 +1,4 @@
-"""Allocation and scheduling in virtual time: addresses, ports, resources, spread, and what is said where there is no room."""
+"""Tests allocation and scheduling in virtual time: addresses, ports, resources, spreading, and the errors for unschedulable tasks."""
 
 import time
 from collections import Counter
@@ -134,7 +134,7 @@ def test_full_network_reports_error_and_recovers(cluster: Simulation) -> None:
     add_network(cluster, "10.9.0.0/29")
     cluster.create("web", spec_on_network(8))
     cluster.work()
-    assert len(cluster.running("web")) == 4  # of 8 addresses: network, gateway, VIP and broadcast are taken
+    assert len(cluster.running("web")) == 4  # 8 addresses minus network, gateway, VIP and broadcast
     assert errors(cluster) == {"no address is free on network net: remove tasks or use a larger subnet"}
     cluster.create("other", spec_on_network(1, "other"))
     cluster.work()
@@ -190,7 +190,7 @@ def test_missing_generic_resource_blocks_placement(cluster: Simulation) -> None:
 
 
 def test_free_capacity_in_pending_error_refreshes_once_a_minute(cluster: Simulation) -> None:
-    """Or each end of a task would be news for all that wait."""
+    """Otherwise every task exit would rewrite the status of all pending tasks."""
 
     def spec_with_reservation(name: str, cpus: int, count: int = 1) -> ServiceSpec:
         reserved = ResourceRequirements(reservations=Reservation(nano_cpus=cpus * 10**9))

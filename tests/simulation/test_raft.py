@@ -1,5 +1,6 @@
-"""Raft under everything that can go wrong at once: invariants after each step, nothing acknowledged is lost, and the group
-recovers. SHOAL_RAFT_SEEDS says how many histories are tried, SHOAL_RAFT_SEED runs one of them.
+"""Tests Raft under combined faults: invariants hold after each step, no acknowledged write is lost, and the group recovers.
+
+SHOAL_RAFT_SEEDS sets the number of seeds to try, and SHOAL_RAFT_SEED runs a single seed.
 """
 
 import os

@@ -1,6 +1,6 @@
-"""Faults that other implementations had, put into this one: the checks of the simulation must notice every one of them.
+"""Injects bugs known from other Raft implementations, and verifies that the simulation's checks detect each one.
 
-Forgotten votes and matching entries that are cut have scenarios of their own (tests/unit/raft/scenarios).
+Forgotten votes and truncation of matching entries have their own scenarios in tests/unit/raft/scenarios.
 """
 
 from collections.abc import Callable, Sequence
@@ -17,7 +17,7 @@ SEED_COUNT = 100
 
 
 def writes_are_not_synced(patch: pytest.MonkeyPatch) -> None:
-    """Answers leave before the entries are on the disk: a crash loses what was acknowledged."""
+    """Acknowledge entries that are not on disk, so that a crash loses acknowledged writes."""
 
     def write_unreliably(disk: Disk, ready: Ready) -> None:
         disk.hard_state = ready.hard_state
@@ -31,12 +31,12 @@ def writes_are_not_synced(patch: pytest.MonkeyPatch) -> None:
 
 
 def half_is_a_quorum(patch: pytest.MonkeyPatch) -> None:
-    """Two of four commit."""
+    """Let half of the voters form a quorum, so that two of four can commit."""
     patch.setattr(Config, "quorum", property(lambda config: max(1, len(config.voters) // 2)))
 
 
 def log_is_truncated_before_snapshot_is_saved(patch: pytest.MonkeyPatch) -> None:
-    """A crash in between loses both."""
+    """Truncate the log without saving the snapshot, so that a crash loses both."""
 
     def save_snapshot(disk: Disk, snapshot: object) -> None:
         disk.entries = [entry for entry in disk.entries if entry.index > snapshot.index]  # type: ignore[attr-defined]
@@ -54,7 +54,7 @@ def wiped_member_keeps_its_identity(patch: pytest.MonkeyPatch) -> None:
 
 
 def conflicts_are_kept(patch: pytest.MonkeyPatch) -> None:
-    """A follower adds what is new behind what disagrees."""
+    """Make followers append new entries after conflicting ones instead of truncating."""
 
     def merge(log: EntryLog, entries: Sequence[Entry]) -> None:
         log._entries.extend(entry for entry in entries if entry.index == log.last + 1)

@@ -1,4 +1,4 @@
-"""Tasks that end by themselves again and again, in virtual time: how long their slot waits, and what a user reads meanwhile."""
+"""Tests restart backoff for crash-looping tasks, and the status that users see during it, in virtual time."""
 
 from datetime import timedelta
 from itertools import groupby, pairwise
@@ -30,7 +30,7 @@ def spec(image: str = "web:1", delay: int = 5) -> ServiceSpec:
 
 
 def restart_intervals(cluster: Simulation, seconds: float) -> list[float]:
-    """Seconds between the tasks that ended within that time."""
+    """Advance by `seconds` and return the intervals in seconds between consecutive task exits."""
     seen = {}
     end = cluster.now.timestamp() + seconds
     while cluster.now.timestamp() < end:
@@ -50,7 +50,7 @@ def test_tasks_that_never_start_back_off_exponentially(cluster: Simulation, stat
 
 
 def test_project_tasks_restart_immediately_then_back_off(cluster: Simulation) -> None:
-    """As with docker compose, and no service counts as failing before it had some time."""
+    """This matches Docker Compose. The service is reported as failing only after a grace period."""
     cluster.fails = lambda task: True
     cluster.create("web", replace(spec(), task_template=template(), labels={COMPOSE_MODE_LABEL: "true"}))
     cluster.advance(3)
@@ -157,7 +157,7 @@ def test_waiting_task_reports_previous_error_and_next_attempt_time(cluster: Simu
 
 
 def test_task_without_attempt_count_keeps_its_restart_delay(cluster: Simulation) -> None:
-    """What it left waiting waits on."""
+    """The previous release did not count attempts. A task that it left waiting must keep its delay."""
     cluster.create("web", spec(delay=HOUR))
     cluster.work()
     cluster.report(cluster.running("web")[0], TaskState.FAILED)

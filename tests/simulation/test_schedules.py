@@ -1,4 +1,4 @@
-"""Jobs with schedules in virtual time: changes of the clocks, leaders that come and go, days without a manager."""
+"""Tests scheduled jobs in virtual time, with daylight saving changes, leader changes and long manager outages."""
 
 import itertools
 from datetime import UTC, datetime, timedelta
@@ -22,13 +22,13 @@ JOB = ServiceMode(replicated_job=ReplicatedJob(max_concurrent=1, total_completio
 
 
 class JobSimulation(Simulation):
-    """One node, and the service "job" as the API makes it."""
+    """Simulates one node and a service named "job", created as the API would create it."""
 
     def __init__(self, schedule: Schedule | None, begin: datetime, **fields: object) -> None:
         super().__init__()
         self.now = begin
         self.add_node("node0")
-        self.busy = False  # tasks run on and on
+        self.busy = False  # if true, tasks never complete
         template = TaskSpec(container_spec=ContainerSpec(image="job:1", args=["all"]))
         spec = replace(ServiceSpec(name="job", mode=JOB, schedule=schedule, task_template=template), **fields)
         self.commit(Put(admit_new_service(self.view, "job", spec)))
@@ -44,7 +44,7 @@ class JobSimulation(Simulation):
         return status.runs
 
     def due(self) -> list[str]:
-        """When its runs were due, in UTC."""
+        """Return the scheduled time of each run, in UTC."""
         return [f"{run.due:%d %H:%M}" for run in self.runs() if run.due]
 
     def states(self) -> list[str]:
@@ -81,8 +81,8 @@ def test_job_runs_on_schedule_and_not_on_create_or_update() -> None:
 @pytest.mark.parametrize(
     ("begin", "due"),
     [
-        ("2026-03-28 12:00", ["29 01:00", "30 00:30", "31 00:30"]),  # 02:30 is left out on the 29th: it runs at 03:00
-        ("2026-10-24 12:00", ["25 00:30", "26 01:30", "27 01:30"]),  # 02:30 comes twice on the 25th
+        ("2026-03-28 12:00", ["29 01:00", "30 00:30", "31 00:30"]),  # the 29th has no 02:30, so it runs at 03:00
+        ("2026-10-24 12:00", ["25 00:30", "26 01:30", "27 01:30"]),  # 02:30 occurs twice on the 25th
     ],
 )
 def test_daylight_saving_change_neither_skips_nor_duplicates_run(begin: str, due: list[str]) -> None:

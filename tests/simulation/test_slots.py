@@ -1,4 +1,4 @@
-"""Replicas, restarts, jobs and global services in virtual time."""
+"""Tests replicated services, restarts, jobs and global services in virtual time."""
 
 import msgspec
 import pytest
@@ -154,7 +154,7 @@ def test_update_restarts_finished_slot(cluster: Simulation) -> None:
 def test_tasks_are_rescheduled_from_down_or_drained_node(
     cluster: Simulation, state: str | None, availability: str | None
 ) -> None:
-    """Whatever their policy: they have not ended."""
+    """This applies under any restart policy, because the tasks did not exit."""
     cluster.create("web", spec(condition="none"))
     cluster.work()
     cluster.set_node("node0", state=state, availability=availability)

@@ -1,4 +1,4 @@
-"""Which volumes `down -v` deletes, on the simulated cluster."""
+"""Tests which volumes `down -v` deletes on the simulated cluster."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Stacks on the simulated cluster: over generated projects, a plan says exactly what a deploy does."""
+"""Tests on the simulated cluster, with generated projects, that a stack's plan predicts exactly what a deploy does."""
 
 from typing import Any
 
@@ -24,7 +24,7 @@ TEXTS = st.sampled_from(["a", "b", "1", "true", "x=y"])
 
 
 def optional_keys(**keys: st.SearchStrategy[Any]) -> st.SearchStrategy[dict[str, Any]]:
-    """Any of the keys."""
+    """Return a strategy for dictionaries with any subset of the keys."""
     return st.fixed_dictionaries({}, optional=keys)
 
 
@@ -99,7 +99,7 @@ def deploy_and_settle(made: Simulation, wanted: Deployment) -> PlannedDeploy:
 
 
 def live_task_ids(made: Simulation) -> dict[str, set[str]]:
-    """Ids of the tasks that are wanted to run, by service."""
+    """Return the IDs of the tasks that should be running, by service name."""
     found: dict[str, set[str]] = {}
     for task in made.view.all(Task):
         if should_run(task):
@@ -131,7 +131,7 @@ def test_tasks_restart_exactly_as_planned(first: Deployment, second: Deployment)
     after = live_task_ids(made)
     for name, ids in before.items():
         step = steps[name]
-        if step.restarts:  # with start-first, a task stays while there is no node for the next one
+        if step.restarts:  # with start-first, the old task stays until the new one has a node
             assert step.trouble or not ids & after.get(name, set()), f"{name} was to restart: {step}"
         elif step.action != "remove":
             kept, wanted = ids & after.get(name, set()), min(len(ids), len(after.get(name, set())))

@@ -1,4 +1,4 @@
-"""Volumes with copies, in virtual time: who takes a lost home's place, and how a volume moves."""
+"""Tests failover and moves of replicated volumes in virtual time."""
 
 from random import Random
 
@@ -98,7 +98,7 @@ def test_tasks_wait_for_primary_if_volume_has_no_replicas(volumes: SimulatedVolu
 
 
 def test_replicas_are_kept_while_primary_is_down(volumes: SimulatedVolume) -> None:
-    """Also where nobody wants them any more: nobody else has the data."""
+    """Replicas are kept even if the spec no longer requests them, because they hold the only reachable data."""
     home = volumes.home
     volumes.cluster.set_node(home.node_id, state="down")
     volumes.cluster.update("db", volume_service_spec(copies="0"))
@@ -129,7 +129,7 @@ def test_replica_on_lost_node_is_replaced(volumes: SimulatedVolume) -> None:
 
 
 def report_free_space(volumes: SimulatedVolume, node_id: str, room: int) -> None:
-    """The node tells how much."""
+    """Make the node report `room` bytes of free space."""
     node = volumes.cluster.view.get(Node, node_id)
     assert node is not None
     volumes.cluster.commit(Put(replace(node, description=replace(node.description, room=room))))
@@ -255,8 +255,11 @@ def test_removing_volume_deletes_its_replicas_and_placement(volumes: SimulatedVo
 
 @pytest.mark.parametrize("seed", range(25))
 def test_random_failures_leave_one_primary_with_the_newest_data(seed: int) -> None:
-    """Losses, returns, drains, moves and new leaders at random: tasks run where the home is alone, and no older copy takes the place of one
-    that is newer and there. Once all is well again, so is the service."""
+    """Apply random node failures, recoveries, drains, moves and leader changes.
+
+    Tasks must run only on the primary, and a replica must not be promoted while a newer one is reachable. The service must
+    recover once all nodes do.
+    """
     random = Random(seed)
     cluster = Simulation(seed)
     nodes = [f"node{number}" for number in range(4)]

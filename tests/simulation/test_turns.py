@@ -1,4 +1,4 @@
-"""Replicas that come one after another and go in reverse, and those whose volumes stay with their number."""
+"""Tests replicas that start in order and stop in reverse, and slots that keep their volumes."""
 
 import pytest
 from msgspec.structs import replace
@@ -54,7 +54,7 @@ def slots(cluster: Simulation) -> list[int]:
 
 
 def bring_up(cluster: Simulation, slot: int) -> Task:
-    """All that the slot's node can do."""
+    """Advance the slot's task as far as its worker can."""
     [task] = [task for task in cluster.tasks("db") if task.slot == slot]
     while cluster.step(task):
         cluster.settle()
@@ -70,7 +70,7 @@ def report_health(cluster: Simulation, task: Task, *, healthy: bool) -> None:
 
 
 def report_volumes(cluster: Simulation) -> dict[int, str]:
-    """Each node says that it has the volumes of its tasks. Returns slots' nodes."""
+    """Make each node report the volumes of its tasks, and return the node of each slot."""
     homes = {task.slot: task.node_id for task in cluster.running("db")}
     for name in NODES:
         if node := cluster.view.get(Node, name):
@@ -106,7 +106,7 @@ def test_replicas_stop_in_reverse_order(cluster: Simulation) -> None:
 
 
 def test_replicas_with_existing_volumes_start_together(cluster: Simulation) -> None:
-    """A database may be healthy only while most of its members run."""
+    """A database may only become healthy once a majority of its members are running."""
     cluster.create("db", spec(volume="data-{{.Task.Slot}}", one_by_one=True))
     assert slots(cluster) == [1]
     cluster.work()
@@ -132,7 +132,7 @@ def test_down_node_does_not_block_ordered_shutdown(cluster: Simulation) -> None:
 
 
 def test_slot_stays_on_the_node_with_its_volume(cluster: Simulation) -> None:
-    """Through an update, other numbers of replicas, the loss of a node, its return and its removal."""
+    """The binding survives an update, scaling and a node outage. Only removing the node moves the slot."""
     cluster.create("db", spec(volume="data-{{.Task.Slot}}"))
     cluster.work()
     homes = report_volumes(cluster)
@@ -171,7 +171,7 @@ def test_slot_stays_on_the_node_with_its_volume(cluster: Simulation) -> None:
 
 @pytest.mark.parametrize("spare", [True, False])
 def test_member_is_reprovisioned_with_empty_volume_if_its_node_is_down(cluster: Simulation, spare: bool) -> None:
-    """Only where a node takes it: else one that comes back is the home still."""
+    """This requires a spare node. Without one, the original node is still the primary when it returns."""
     if spare:
         cluster.add_node("node3")
     wanted = volume_service_spec(volume="data-{{.Task.Slot}}", count=3, after="30s", anew="on")
@@ -197,14 +197,13 @@ def test_member_is_reprovisioned_with_empty_volume_if_its_node_is_down(cluster: 
 
 
 def update_image(cluster: Simulation) -> None:
-    """The service gets another image."""
     before = cluster.service("db").spec
     container = replace(before.task_template.container_spec or ContainerSpec(), image="db:2")
     cluster.update("db", replace(before, task_template=replace(before.task_template, container_spec=container)))
 
 
 def running_images(cluster: Simulation) -> dict[int, str]:
-    """Of the replicas that run."""
+    """Return the image of each running replica, by slot."""
     specs = {task.slot: task_spec(cluster.view, task) for task in cluster.running("db")}
     return {slot: spec.container_spec.image for slot, spec in specs.items() if spec and spec.container_spec}
 
@@ -231,7 +230,7 @@ def test_update_waits_while_another_replica_is_unhealthy(cluster: Simulation) ->
 
 
 def test_update_replaces_unhealthy_replica_first(cluster: Simulation) -> None:
-    """It may be what heals it."""
+    """The update may be what fixes the replica."""
     cluster.create("db", spec(one_by_one=True))
     cluster.work()
     [sick] = [task for task in cluster.running("db") if task.slot == 2]

@@ -1,4 +1,4 @@
-"""Rolling updates, step by step, in virtual time."""
+"""Tests rolling updates step by step in virtual time."""
 
 from collections.abc import Iterator
 from datetime import timedelta
@@ -64,7 +64,7 @@ def start_update(cluster: Simulation, before: ServiceSpec, after: ServiceSpec) -
 
 
 def step_rounds(cluster: Simulation) -> Iterator[list[str]]:
-    """What runs after each single round of all workers."""
+    """Step all workers one round at a time, and yield the running images after each round."""
     for _ in range(100):
         moved = [cluster.step(task) for task in list(cluster.view.all(Task))]
         cluster.settle()
@@ -108,7 +108,7 @@ def test_update_delay_separates_batches(cluster: Simulation) -> None:
 
 
 def test_update_is_not_delayed_by_node_clock_skew(cluster: Simulation) -> None:
-    """A node says when a task failed: this one's clock is an hour ahead."""
+    """The failure timestamp comes from the node, whose clock is an hour ahead."""
     start_update(cluster, spec(), spec("web:2", delay=SECOND, failure_action="continue"))
     version = cluster.service("web").spec_version
     [first] = [task for task in cluster.tasks("web") if task.spec_version == version]
@@ -147,7 +147,7 @@ def test_update_waits_for_new_task_to_become_healthy(cluster: Simulation) -> Non
 def test_update_config_decides_outcome_if_new_task_stays_unhealthy(
     cluster: Simulation, config: UpdateConfig | None, new: int, ended: str
 ) -> None:
-    """An update takes it as it is, unless its update_config says what a failure does. After a rollback, the old spec is the present one."""
+    """The update accepts the task unless update_config is set. After a rollback, the old spec counts as "new"."""
     start_update(cluster, replace(spec(), update_config=config), replace(spec("web:2"), update_config=config))
     task = drive_first_new(cluster)
     sick = TaskStatus(state=TaskState.RUNNING, timestamp=cluster.now, healthy=False, err=UNHEALTHY_ERROR)
@@ -159,7 +159,7 @@ def test_update_config_decides_outcome_if_new_task_stays_unhealthy(
 
 
 def drive_first_new(cluster: Simulation) -> Task:
-    """Let the first new task come as far as STARTING."""
+    """Advance the first new task to STARTING and return it."""
     version = cluster.service("web").spec_version
     for _ in range(20):
         for task in cluster.tasks("web"):

@@ -1,4 +1,4 @@
-"""What nodes do with volumes that have homes, without a byte of data: who has which version, and what he tells the managers."""
+"""Simulates the worker side of replicated volumes, tracking data versions and status reports but no real data."""
 
 from datetime import datetime
 
@@ -15,7 +15,10 @@ replace = msgspec.structs.replace
 
 
 class NodeData(msgspec.Struct, frozen=True):
-    """`version` counts what was written, `number` is that of the home by which it was. `taken`: of a copy, when it was made."""
+    """Describes one node's data: `version` counts writes, and `number` is the epoch.
+
+    `taken` is the snapshot time, set only on replicas.
+    """
 
     number: int
     version: int
@@ -23,7 +26,7 @@ class NodeData(msgspec.Struct, frozen=True):
 
 
 def volume_service_spec(name: str = "db", volume: str = "data", count: int = 1, **labels: str) -> ServiceSpec:
-    """With labels such as copies="2". `volume`: one name, or several with spaces between."""
+    """Build a service spec with volume labels such as copies="2". `volume` is a space-separated list of names."""
     options = VolumeOptions(labels={f"shoal.{key}": value for key, value in labels.items()})
     mounts = [Mount(type="volume", source=one, target=f"/{one}", volume_options=options) for one in volume.split()]
     template = TaskSpec(container_spec=ContainerSpec(image="db:1", mounts=mounts))
@@ -32,7 +35,7 @@ def volume_service_spec(name: str = "db", volume: str = "data", count: int = 1, 
 
 
 class SimulatedVolume:
-    """The nodes' folders of one volume. Nodes that are not ready do nothing, and nobody hears what they have."""
+    """Simulates one volume on all nodes. A node that is not ready neither acts nor reports its state."""
 
     def __init__(self, cluster: Simulation, name: str = "data") -> None:
         self.cluster = cluster
@@ -48,13 +51,13 @@ class SimulatedVolume:
         return home
 
     def writers(self) -> set[str]:
-        """Nodes where a task runs with the volume."""
+        """Return the nodes on which a running task mounts the volume."""
         view = self.cluster.view
         tasks = (task for task in view.all(Task) if task.status.state == "running" and self.is_ready(task.node_id))
         return {task.node_id for task in tasks if task_mounts_volume(view, task, self.name)}
 
     def write(self) -> None:
-        """Whoever may does."""
+        """Let each running task write, asserting that it runs on the primary."""
         home = self.home
         for id in self.writers():
             assert id == home.node_id, f"a task writes on {id}, and the home is {home.node_id}"
@@ -65,11 +68,11 @@ class SimulatedVolume:
             self.data[id] = NodeData(home.number, self._version)
 
     def copy(self) -> None:
-        """Each node does what the home says: takes over, drops what it need not have, gets a copy."""
+        """Apply the placement on each node: promote the new primary, drop unneeded data and update the replicas."""
         home = self.home
         for id, data in [*self.data.items()]:
             if self.is_ready(id) and id != home.node_id and (id not in home.copies or data.taken is None):
-                del self.data[id]  # or it is set aside
+                del self.data[id]  # a real node may set it aside instead
         source = self.data.get(home.node_id)
         if source is None or not self.is_ready(home.node_id):
             return
@@ -97,7 +100,7 @@ class SimulatedVolume:
         self.cluster.settle()
 
     def work(self) -> None:
-        """Once everything."""
+        """Run one round of writing, replicating and reporting."""
         self.rest()
         self.write()
         self.copy()
@@ -105,7 +108,7 @@ class SimulatedVolume:
         self.rest()
 
     def rest(self) -> None:
-        """Until managers and workers have nothing to do."""
+        """Run until the managers and workers are idle."""
         self.cluster.settle()
         self.cluster.work()
 

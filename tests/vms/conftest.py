@@ -1,4 +1,4 @@
-"""One virtual machine with version 2 cgroups and a shoald, for all tests of this folder: a lab of one host."""
+"""Provides a single-host lab for the tests in this directory: one VM with cgroup v2 that runs shoald."""
 
 import os
 from collections.abc import Iterator
@@ -12,7 +12,7 @@ from examples.lab.layout import Blueprint, Folder
 from examples.lab.vms import image
 from tests.harness.images import busybox_archive
 
-_MEMORY = 640  # MiB: containers with limits of their own, and room for the page cache
+_MEMORY = 640  # MiB: enough for memory-limited containers and the page cache
 
 
 @pytest.fixture(scope="session")

@@ -1,6 +1,6 @@
-"""A machine as users have one: Debian 13 with systemd as its init, on which the wheel is installed. The kernel is Debian's, too.
+"""Runs a VM that resembles a user's host: Debian 13 with its own kernel, systemd and the Shoal wheel.
 
-Its root comes from tests/distributions, and boots by what the lab's virtual machines have.
+The root file system comes from tests/distributions, and boots the same way as the lab's VMs.
 """
 
 import hashlib
@@ -22,13 +22,13 @@ from tests.harness.ports import free_port
 from tests.harness.wait import until
 
 CACHE = Path("/var/tmp/shoal-lab-vms")
-PORT = 8080  # of the machine, which is to be had outside
+PORT = 8080  # guest port that is forwarded to the host
 _PACKAGES = ("kmod", "openssh-server", "policycoreutils", "selinux-policy-default", "udev")
-_SELINUX = " security=selinux selinux=1"  # the policy is there, and used where the kernel is told to
+_SELINUX = " security=selinux selinux=1"  # kernel arguments that enable the installed policy
 _MEMORY = 768  # MiB
 _DISK = "4G"  # sparse
-_BOOT_TIMEOUT = 300.0  # seconds: where no KVM is, a busy machine takes one or two minutes
-# What `shoald setup` is to bring lies in a repository on the disk, the proxy at least: the machine asks nobody outside.
+_BOOT_TIMEOUT = 300.0  # seconds: without KVM, a busy host needs one or two minutes
+# The VM installs only from a repository on its disk, which holds what `shoald setup` needs (at least HAProxy).
 _REQUIRED_PACKAGES = [need.apt for need in REQUIREMENTS]
 _REPOSITORY_SCRIPT = """
 apt-get -qq purge --yes haproxy
@@ -51,7 +51,7 @@ _NETWORK = "[Match]\nName=eth0\n[Network]\nDHCP=yes\n"
 
 
 def ensure_vm_image() -> VmImage:
-    """What the machine boots from; made where there is none, in some minutes. The wheel in it is some older one."""
+    """Return the VM image, building it if necessary, which takes minutes. It may contain an outdated wheel."""
     root = debian.ensure_rootfs("trixie")
     parts = [Path(__file__), Path(image.__file__), image.GUEST_FILES_DIR / "initramfs", root / "opt/wheels/asked"]
     key = hashlib.sha256(
@@ -88,7 +88,7 @@ def _build_image(made: VmImage, root: Path, tree: Path) -> None:
 
 
 class SystemdVm:
-    """Commands run in it as root, with Shoal's programs on the PATH."""
+    """A VM that runs commands over SSH as root, with Shoal's executables on the PATH."""
 
     def __init__(self, made: VmImage, folder: Path, *, selinux: bool = False) -> None:
         self._image = made
@@ -127,17 +127,17 @@ class SystemdVm:
         return subprocess.run(self.command(*command), capture_output=True, check=False, timeout=600).returncode == 0
 
     def boot_id(self) -> str:
-        """ "" while nobody can log in."""
+        """Return the VM's boot ID, or "" while SSH login fails."""
         command = self.command("cat", "/proc/sys/kernel/random/boot_id")
         return subprocess.run(command, capture_output=True, text=True, check=False, timeout=120).stdout.strip()
 
     def wait(self, before: str = "") -> None:
-        """Until it is up, in another boot than `before`, and systemd has started all that it starts."""
+        """Wait until the VM has a boot ID other than `before` and systemd has finished starting."""
         until(lambda: self.boot_id() not in ("", before), "one can log in", timeout=_BOOT_TIMEOUT, every=1)
         assert self.run("sh", "-c", "systemctl is-system-running --wait || systemctl --failed") == "running\n"
 
     def copy(self, file: Path) -> str:
-        """Returns its place in the machine."""
+        """Copy a file into the VM and return its path there."""
         place = f"/root/{file.name}"
         with file.open("rb") as data:
             subprocess.run(self.command("cp", "/dev/stdin", place), stdin=data, check=True, timeout=120)

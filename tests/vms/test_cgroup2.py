@@ -1,5 +1,6 @@
-"""Containers on a kernel whose control groups are version 2's: limits, counters, devices, freezing, kills; and what no namespace has
-(AppArmor, NFS, SCTP). Each test reads the kernel's own files in the machine.
+"""Tests containers on cgroup v2: limits, statistics, devices, freezing and OOM kills.
+
+It also covers features that cannot be tested in a namespace (AppArmor, NFS, SCTP). Results are checked against the VM's kernel.
 """
 
 import json
@@ -19,12 +20,12 @@ from tests.harness.wait import until
 pytestmark = pytest.mark.slow
 MB = 1 << 20
 SLEEP = ["sleep", "100000"]
-SCTP = 132  # the protocol's number
+SCTP = 132  # IP protocol number
 
 
 @pytest.fixture(autouse=True)
 def clean(vm: Host, client: docker.DockerClient) -> Iterator[None]:
-    """Every test's containers go; no control group and no mount may be left of them."""
+    """Remove all containers after each test, and assert that no cgroup or mount is leaked."""
     yield
     for container in client.containers.list(all=True):
         container.remove(force=True, v=True)
@@ -33,13 +34,13 @@ def clean(vm: Host, client: docker.DockerClient) -> Iterator[None]:
 
 
 def read_cgroup_files(vm: Host, container: Container, *files: str) -> list[str]:
-    """The texts of files of the container's group, each in one line."""
+    """Return the contents of the given files in the container's cgroup, one line per file."""
     show = f"cd /sys/fs/cgroup/docker/{container.id} && for file in {' '.join(files)}; do echo $(cat $file); done"
     return vm.run("sh", "-c", show).splitlines()
 
 
 def update_limits(client: docker.DockerClient, container: Container, **limits: Any) -> None:
-    """docker-py does not know all of them."""
+    """Update limits through the raw API, because docker-py does not support all of them."""
     api = client.api
     assert api._result(api._post_json(api._url("/containers/{0}/update", container.id), data=limits), True) == {
         "Warnings": []
@@ -87,7 +88,7 @@ def test_limits_are_applied_and_can_be_updated(vm: Host, client: docker.DockerCl
     exit_code, seen = container.exec_run(
         ["sh", "-c", "cat /proc/self/cgroup /sys/fs/cgroup/memory.max; mkdir /sys/fs/cgroup/x"]
     )
-    assert exit_code == 1  # the group is mounted read-only, and is its namespace's root
+    assert exit_code == 1  # the cgroup is mounted read-only, as the namespace root
     assert seen.splitlines()[:2] == [b"0::/", str(128 * MB).encode()]
 
 
@@ -104,7 +105,7 @@ def test_stats_match_dockers_format(vm: Host, client: docker.DockerClient) -> No
     assert first["pids_stats"] == {"current": 1, "limit": 20}
     assert "percpu_usage" not in third["cpu_stats"]["cpu_usage"]
     assert third["precpu_stats"] == second["cpu_stats"]
-    # Where the machine itself has to wait for a processor, only the mean is as the quota says.
+    # If the VM itself is starved of CPU, only the average matches the quota.
     until(lambda: 0.2 < _cpu_share(first, next(samples)) < 0.8, "it has half a processor, by its quota")
     assert (
         third["cpu_stats"]["throttling_data"]["throttled_periods"]
@@ -123,7 +124,7 @@ def _has_io_stats(sample: dict[str, Any]) -> bool:
 
 
 def _cpu_share(earlier: dict[str, Any], later: dict[str, Any]) -> float:
-    """As `docker stats` computes it, 1.0 for one processor."""
+    """Return CPU usage as `docker stats` computes it, where 1.0 is one CPU."""
     now, before = later["cpu_stats"], earlier["cpu_stats"]
     used = now["cpu_usage"]["total_usage"] - before["cpu_usage"]["total_usage"]
     share: float = used / (now["system_cpu_usage"] - before["system_cpu_usage"]) * now["online_cpus"]
@@ -151,7 +152,7 @@ def test_pause_freezes_the_cgroup(vm: Host, client: docker.DockerClient) -> None
     assert "frozen 0" in read_cgroup_files(vm, container, "cgroup.events")[0]
     assert container.exec_run(["echo", "thawed"]).output == b"thawed\n"
     container.pause()
-    container.kill()  # reaches a frozen process as well
+    container.kill()  # SIGKILL also reaches frozen processes
     assert container.wait()["StatusCode"] == 137
 
 
@@ -244,7 +245,7 @@ def test_containers_survive_a_daemon_crash(vm: Host, client: docker.DockerClient
 
 
 def test_sctp_ports(vm: Host, client: docker.DockerClient) -> None:
-    """Both ends are the machine's own Python: the network between machines need not know SCTP."""
+    """Both ends run in the VM, so the network between hosts need not support SCTP."""
     server = (
         f"import socket; s = socket.socket(socket.AF_INET, socket.SOCK_STREAM, {SCTP}); s.bind(('', 81)); s.listen()\n"
         "print('listening', flush=True)\nwhile True: s.accept()[0].send(b'by sctp')"

@@ -1,4 +1,4 @@
-"""The life of a node under systemd: the wheel is installed, the daemon starts, the machine boots again, Shoal is upgraded and removed."""
+"""Tests a node's lifecycle under systemd: install, daemon restart, reboot, upgrade and removal."""
 
 import shutil
 import urllib.request
@@ -33,7 +33,7 @@ def here(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SystemdVm]:
 
 
 def build_wheel(version: str, folder: Path) -> Path:
-    """This tree's, as it will be called once it is released."""
+    """Build a wheel of this source tree with the given version."""
     tree = folder / "tree"
     shutil.copytree(
         REPO, tree, ignore=shutil.ignore_patterns(".*", "__pycache__", "node_modules", "tests", "bench"), symlinks=True
@@ -50,8 +50,8 @@ def build_wheel(version: str, folder: Path) -> Path:
 def install(here: SystemdVm, version: str, folder: Path) -> None:
     """Install the wheel and run `shoald setup`, as docs/install.md describes.
 
-    pip runs outside the machine, in the root file system that the machine's disk was made from: under emulation, compiling the modules
-    takes minutes.
+    pip runs outside the VM, in the root file system that the VM's disk was built from, because compiling the modules takes
+    minutes under emulation.
     """
     archive = folder / "installed.tar"
     debian.pack_installed_files(build_wheel(version, folder), archive)
@@ -63,7 +63,7 @@ def install(here: SystemdVm, version: str, folder: Path) -> None:
 
 
 def low_kernel_limits(here: SystemdVm) -> list[str]:
-    """The kernel's limits that are below what Shoal wants."""
+    """Return the names of the kernel limits that are below Shoal's minimum."""
     values = here.run("cat", *(str(limit.path) for limit in KERNEL_LIMITS)).split()
     return [limit.name for limit, value in zip(KERNEL_LIMITS, values, strict=True) if int(value) < limit.least]
 
@@ -81,7 +81,7 @@ def container_pid(here: SystemdVm, name: str) -> str:
 
 
 def web_cgroup_limits(here: SystemdVm) -> list[str]:
-    """Of the container `web`, as the kernel has them."""
+    """Return memory.max and pids.max of the container `web`."""
     show = "cd /sys/fs/cgroup/docker/$(shoal inspect --format '{{.Id}}' web) && cat memory.max pids.max"
     return here.run("sh", "-c", show).splitlines()
 
@@ -110,7 +110,7 @@ def check_install(here: SystemdVm, folder: Path) -> None:
 
 
 def check_daemon_restart(here: SystemdVm) -> None:
-    """systemd minds neither containers nor their limits, whatever it does with its own groups."""
+    """Check that reloading systemd and restarting or killing shoald leaves containers and their limits intact."""
     before = container_pid(here, "web")
     here.run("systemctl", "daemon-reload")
     here.run("systemctl", "restart", "shoald")

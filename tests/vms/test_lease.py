@@ -1,4 +1,4 @@
-"""The process that ends tasks in time, on control groups of version 2: worker/lease/guard.py without a daemon that knows of it."""
+"""Tests the fencing watchdog (worker/lease/guard.py) on cgroup v2, run independently of the daemon."""
 
 import docker
 import pytest

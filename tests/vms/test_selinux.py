@@ -1,5 +1,4 @@
-"""Labels on a machine whose kernel has Debian's SELinux policy. It tells of what it would forbid, and forbids nothing: the machine's own
-files have no labels."""
+"""Tests labels under Debian's SELinux policy, which is permissive here because the VM's own files are unlabeled."""
 
 from collections.abc import Iterator
 
@@ -27,7 +26,7 @@ def file_label(here: SystemdVm, path: str) -> str:
 
 
 def avc_denials(here: SystemdVm) -> list[str]:
-    """What the policy holds against containers' use of files since the last time."""
+    """Return the AVC denials of containers' file and directory access since the last call."""
     lines = here.run("dmesg", "--read-clear").splitlines()
     denied = [line for line in lines if "avc:  denied" in line and "scontext=system_u:system_r:container_t" in line]
     return [line for line in denied if line.partition("tclass=")[2].startswith(("file ", "dir "))]

@@ -1,4 +1,4 @@
-"""An encrypted network over the kernel's own WireGuard: two daemons in one machine, each in a network namespace of its own."""
+"""Tests an encrypted network over kernel WireGuard, with two daemons in separate network namespaces of one VM."""
 
 import json
 import os
@@ -16,7 +16,7 @@ from tests.harness.wait import until
 
 pytestmark = pytest.mark.slow
 FIRST_NODE_IP, SECOND_NODE_IP = "10.88.0.1", "10.88.0.2"
-TEXT = f"secret-{os.urandom(8).hex()}"  # what every container answers
+TEXT = f"secret-{os.urandom(8).hex()}"  # served by every container
 WEB = ["sh", "-c", f"mkdir /www; echo {TEXT} >/www/index.html; exec httpd -f -p 80 -h /www"]
 SOCKET = "/run/two.sock"
 START_DAEMON_SCRIPT = f"""
@@ -28,11 +28,11 @@ nsenter --net=/run/netns/two setsid /opt/shoal/guest/shoal daemon --root /var/li
     --hosts unix://{SOCKET} </dev/null >/var/log/two.log 2>&1 &
 echo $! >/run/two.pid
 """
-WAIT_TIMEOUT = 240.0  # seconds: the machine's processor is slow
+WAIT_TIMEOUT = 240.0  # seconds: the VM's CPU is slow
 
 
 class SecondDaemon:
-    """The daemon in the other namespace, by its API."""
+    """An API client for the daemon in the second namespace."""
 
     def __init__(self, vm: Host) -> None:
         self._vm = vm
@@ -56,12 +56,12 @@ class SecondDaemon:
 
 @pytest.fixture
 def second(vm: Host, client: docker.DockerClient) -> Iterator[SecondDaemon]:
-    """A second node of the cluster that the first one makes."""
+    """Start a second daemon and join it to a cluster that the first one initializes."""
     there = SecondDaemon(vm)
     vm.run("sh", "-c", START_DAEMON_SCRIPT)
     try:
         until(there.answers, "the second daemon answers", timeout=WAIT_TIMEOUT)
-        with suppress(APIError):  # here and below: a manager may need longer than an answer may take
+        with suppress(APIError):  # here and below, the call may time out before the manager finishes
             client.swarm.init(advertise_addr=FIRST_NODE_IP)
         token = until(lambda: worker_token(client), "the first daemon is a manager", timeout=WAIT_TIMEOUT)
         join = {
@@ -85,7 +85,7 @@ def second(vm: Host, client: docker.DockerClient) -> Iterator[SecondDaemon]:
 
 
 def worker_token(client: docker.DockerClient) -> str:
-    """Empty while there is no manager that could tell."""
+    """Return the worker join token, or "" while no manager is available."""
     with suppress(APIError):
         client.swarm.reload()
         return str((client.swarm.attrs.get("JoinTokens") or {}).get("Worker") or "")
@@ -93,20 +93,20 @@ def worker_token(client: docker.DockerClient) -> str:
 
 
 def ready_node_count(client: docker.DockerClient) -> int:
-    """How many nodes are; 0 while there is no manager that could tell."""
+    """Return the number of ready nodes, or 0 while no manager is available."""
     with suppress(APIError):
         return sum(node.attrs["Status"]["State"] == "ready" for node in client.nodes.list())
     return 0
 
 
 def wireguard_devices(vm: Host) -> list[str]:
-    """The kinds of both nodes' WireGuard devices."""
+    """Return the names of both nodes' kernel WireGuard devices."""
     show = "ip -d -o link show | grep -E ' wg-shoal' || true; ip -n two -d -o link show | grep -E ' wg-shoal' || true"
     return [line.split(": ")[1] for line in vm.run("sh", "-c", show).splitlines() if "wireguard" in line]
 
 
 def tunnel_address(vm: Host) -> str:
-    """The first node's address inside the tunnel, which follows from its key."""
+    """Return the first node's tunnel address, which is derived from its key."""
     return vm.run("sh", "-c", "ip -6 route show | grep 'dev wg-shoal src'").partition(" src ")[2].split()[0]
 
 
@@ -147,6 +147,6 @@ def test_containers_communicate_over_kernel_wireguard(
 
 
 def fetch_from_container(vm: Host, pid: int, target: str) -> str:
-    """What the container with this process hears from an address; nothing where there is no answer."""
+    """Fetch `target` over HTTP from the network namespace of `pid`. Return "" on failure."""
     ask = f"nsenter -t {pid} -n curl -sS --max-time 10 http://{target}/"
     return vm.run("sh", "-c", f"{ask} 2>/dev/null || true").strip()

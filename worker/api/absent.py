@@ -1,4 +1,4 @@
-"""What Docker's API has and this engine has not: empty lists where that is the truth, refusals with a sentence elsewhere."""
+"""Serves the Docker endpoints that Shoal does not support (plugins and checkpoints) with empty lists or explanatory errors."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _PLUGIN_ACTIONS = (
 
 
 def routes() -> list[web.RouteDef]:
-    """To be added before the images' own, whose names match almost everything."""
+    """Return the routes. Register them before the image routes, whose patterns match almost anything."""
     return [
         *[web.route(method, path, _unsupported_handler(sentence)) for method, path, sentence in _UNSUPPORTED_ROUTES],
         *[web.route(method, f"/plugins/{{name:.+}}/{verb}", _plugin_not_found) for method, verb in _PLUGIN_ACTIONS],

@@ -1,4 +1,4 @@
-"""`GET /shoal/v1/address`: where users reach this daemon over TCP, for the contexts that they are given."""
+"""Serves `GET /shoal/v1/address`, the TCP address of this daemon to put in users' CLI contexts."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _WILDCARD_ADDRESSES = ("0.0.0.0", "::")
 
 def routes(settings: Settings, membership: Membership) -> list[web.RouteDef]:
     async def address(_: web.Request) -> web.Response:
-        """`Host` is "" where it does not listen on TCP."""
+        """Return the address as `Host`, which is "" if the daemon does not listen on TCP."""
         return http.json_response({"Host": advertised_tcp_host(settings, membership)})
 
     return [web.get("/shoal/v1/address", address, allow_head=False)]

@@ -1,4 +1,4 @@
-"""SSH agents that clients of POST /build offer: connections that wait until a command of the build wants to talk to one."""
+"""Forwards SSH agents for POST /build. The client offers connections, which wait until a build command uses the agent."""
 
 from __future__ import annotations
 
@@ -14,26 +14,24 @@ from worker.api.http import RAW_STREAM_TYPE, HijackedConnection, hijack
 
 AGENT_PATH = "/shoal/v1/build/agent"
 _CHUNK_SIZE = 32 << 10
-_AgentConnection = tuple[
-    StreamReader, StreamWriter, asyncio.Event
-]  # a connection from the build, and what is set when it has ended
+# a connection from the build, and an event set when it closes
+_AgentConnection = tuple[StreamReader, StreamWriter, asyncio.Event]
 
 
 class SshAgentBroker:
     def __init__(self) -> None:
-        self._offers: Rendezvous[asyncio.Future[_AgentConnection]] = Rendezvous()  # by build and agent
+        self._offers: Rendezvous[asyncio.Future[_AgentConnection]] = Rendezvous()  # keyed by (build id, agent id)
 
     async def offer(self, request: web.Request) -> web.StreamResponse:
-        """One connection to an agent, for one talk. The client opens the next one when this is taken."""
+        """Accept a single-use agent connection. The client opens the next one when this one is taken."""
         build, id = request.query.get("build", ""), request.query.get("id", "")
         if not build or not id:
             raise InvalidArgument("name the build by build=… and the agent by id=…")
         await request.read()
         wire = await hijack(request, RAW_STREAM_TYPE)
         taken: asyncio.Future[_AgentConnection] = asyncio.get_running_loop().create_future()
-        gone: asyncio.Future[bytes] = asyncio.create_task(
-            wire.read()
-        )  # an agent only answers: what comes unasked is the client's end
+        # an agent never writes first, so this completes only on disconnect
+        gone: asyncio.Future[bytes] = asyncio.create_task(wire.read())
         try:
             with self._offers.offer((build, id), taken):
                 await asyncio.wait((taken, gone), return_when=asyncio.FIRST_COMPLETED)
@@ -48,7 +46,7 @@ class SshAgentBroker:
         return wire
 
     async def forward(self, build: str, id: str, reader: StreamReader, writer: StreamWriter) -> None:
-        """Until one of the two ends. Nothing happens where no connection comes."""
+        """Relay a build's connection to the agent until either side closes. Return silently if the client offers no connection."""
         with suppress(TimeoutError):
             taken = await self._offers.get((build, id), take=True)
             ended = asyncio.Event()

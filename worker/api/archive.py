@@ -1,6 +1,6 @@
-"""Endpoints that read and write a container's files: archive (`docker cp`), export, changes (`docker diff`) and commit.
+"""Serves the endpoints for container files: archive (`docker cp`), export, changes (`docker diff`) and commit.
 
-How paths are resolved and archives applied inside a container's root is worker/images' work.
+Path resolution and extraction inside a container's root are in worker/images.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class _RemovePathsRequest(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class _PathEndpoints:
-    """Single paths inside a container, running or not."""
+    """Serves individual paths in a running or stopped container."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
@@ -90,7 +90,7 @@ class _PathEndpoints:
         return http.empty_response(200)
 
     async def remove(self, request: web.Request) -> web.Response:
-        """Not in Docker's API, which can remove files of a running container only, by a program in it."""
+        """Remove paths from a container. This is a Shoal extension: Docker can only do so by running a command in it."""
         container = self._engine.containers.get(request.match_info["id"])
         wanted = await http.read_json(request, _RemovePathsRequest)
 
@@ -110,7 +110,7 @@ class _PathEndpoints:
 
 
 class _RootfsEndpoints:
-    """Whole root file systems."""
+    """Serves operations on a container's whole root file system."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
@@ -145,13 +145,13 @@ class _RootfsEndpoints:
 
 
 async def _optional_config(request: web.Request) -> ContainerConfig | None:
-    """Clients without an override send no body, or null."""
+    """Return the config override, or None if the body is empty or null."""
     return None if (await request.read()).strip() in (b"", b"null") else await http.read_json(request, ContainerConfig)
 
 
 @asynccontextmanager
 async def _frozen(engine: Engine, container: Container, *, wanted: bool) -> AsyncIterator[None]:
-    """Its processes stand still meanwhile, so that no file is half written; not seen by users as paused."""
+    """Freeze the container during the block for a consistent snapshot, without reporting it as paused."""
     if not (wanted and container.running) or container.paused:
         yield
         return
@@ -161,12 +161,12 @@ async def _frozen(engine: Engine, container: Container, *, wanted: bool) -> Asyn
             yield
         finally:
             if stands:
-                with suppress(Conflict, NotFound):  # a process that is ending cannot be frozen, and has ended by now
+                with suppress(Conflict, NotFound):  # it was already exiting
                     await engine.runtime.resume(container.id)
 
 
 async def _try_freeze(engine: Engine, container: Container) -> bool:
-    """Whether it could be paused: one that ends just now writes no more."""
+    """Freeze the container and return whether that succeeded. One that is exiting no longer writes anyway."""
     if not container.running:
         return False
     try:
@@ -178,11 +178,11 @@ async def _try_freeze(engine: Engine, container: Container) -> bool:
 
 @asynccontextmanager
 async def _container_root(engine: Engine, container: Container) -> AsyncIterator[dict[str, Any]]:
-    """How a child process reaches the container's files: through its first process, or mounted with its volumes.
+    """Yield the job arguments for accessing a container's files: through its init process, or mounted with its volumes.
 
-    What is read stays until the end, even where the container is removed meanwhile.
+    The files remain available during the block even if the container is removed.
     """
-    user = f"files-of-{container.id}-{hex_id()[:8]}"  # several may read them
+    user = f"files-of-{container.id}-{hex_id()[:8]}"  # unique for each concurrent reader
     binds: list[dict[str, Any]] = []
     taken: list[MountPoint] = []
     try:
@@ -213,7 +213,7 @@ async def _container_root(engine: Engine, container: Container) -> AsyncIterator
 
 @contextmanager
 def _process_root(container: Container) -> Iterator[str]:
-    """The root as the container's first process sees it, kept open: the process may end meanwhile. "" where there is none."""
+    """Yield a path to the root of the container's init process that stays valid if it exits, or "" if it is not running."""
     try:
         root = os.open(f"/proc/{container.pid}/root", os.O_PATH | os.O_CLOEXEC) if container.running else -1
     except OSError:
@@ -227,7 +227,7 @@ def _process_root(container: Container) -> Iterator[str]:
 
 @contextmanager
 def _annotate_not_found(request: web.Request, container: Container) -> Iterator[None]:
-    """A path that is not there is reported with its container, by the name that the client has for it."""
+    """Add the container's name, as the client gave it, to NotFound errors."""
     try:
         yield
     except NotFound as error:

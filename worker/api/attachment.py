@@ -1,7 +1,7 @@
-"""One client attached to one process: bytes both ways until either ends, or the client types the detach keys.
+"""Relays bytes between one client and one process until either closes or the client types the detach keys.
 
-Serves attach and exec, over hijacked connections and web sockets. A client that does not fetch its output is spooled, then
-dropped; the process never waits for it.
+Used for attach and exec, over hijacked connections and WebSockets. Output for a slow client is spooled to disk, and the client is
+disconnected if the spool overflows, so the process never blocks.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from common.errors import InvalidArgument
 from worker.runtime.base import StdioStreams
 from worker.runtime.spool import Spool, SpoolOverflow
 
-DEFAULT_DETACH_KEYS = "ctrl-p,ctrl-q"  # the key strokes that end an attachment and leave the process running
+DEFAULT_DETACH_KEYS = "ctrl-p,ctrl-q"  # detaches and leaves the process running
 _CONTROL_CODES = {chr(code + 96): code for code in range(1, 27)} | {
     "@": 0,
     "[": 27,
@@ -32,10 +32,10 @@ _CONTROL_CODES = {chr(code + 96): code for code in range(1, 27)} | {
 
 
 class AttachClient(Protocol):
-    """The other end: worker.api.http.Hijacked, or a web socket."""
+    """Represents the client's connection: a `HijackedConnection` or a WebSocket."""
 
     async def read(self) -> bytes:
-        """b"" at the end of its input. Raises ConnectionError where it is gone."""
+        """Return the next input, or b"" at EOF. Raises ConnectionError if the client has disconnected."""
 
     async def send(self, data: bytes) -> None: ...
 
@@ -43,27 +43,27 @@ class AttachClient(Protocol):
 
 
 class AttachOutcome(Enum):
-    """Why an attachment is over."""
+    """Indicates why an attachment finished."""
 
-    ENDED = auto()  # the process closed its output, all of it was sent
+    ENDED = auto()  # the process closed its output and all of it was sent
     DETACHED = auto()  # the client typed the detach keys
-    GONE = auto()  # the client went away
-    SLOW = auto()  # the client lagged behind too far
+    GONE = auto()  # the client disconnected
+    SLOW = auto()  # the client fell too far behind
 
 
 @dataclass(frozen=True)
 class AttachOptions:
-    """What the client asked for. `half_close`: the end of its input is the end of the process's stdin."""
+    """Holds the client's attach options. With `half_close`, EOF from the client closes the process's stdin."""
 
     multiplexed: bool
     stdin: bool = False
     outputs: Collection[int] = (1, 2)
     half_close: bool = False
-    keys: bytes = b""  # empty: none are looked for
+    keys: bytes = b""  # detach keys; empty disables detaching
 
 
 class Attachment:
-    """`run()` once; the streams are closed afterwards. `spool` is the folder for what slow clients have not fetched."""
+    """Runs one attachment. Call `run()` once; it closes the streams. `spool` is the directory for a slow client's backlog."""
 
     def __init__(self, client: AttachClient, streams: StdioStreams, wishes: AttachOptions, spool: Path) -> None:
         self._client = client
@@ -73,7 +73,7 @@ class Attachment:
         self._outcome: asyncio.Future[AttachOutcome] = asyncio.get_running_loop().create_future()
 
     async def run(self, connection: int | None = None) -> AttachOutcome:
-        """`connection` is the client's socket, where its going away can be seen there."""
+        """Relay until finished and return the reason. `connection` is the client's socket, if it can be watched for hangups."""
         try:
             with watch_hangup(connection, lambda: self._finish(AttachOutcome.GONE)):
                 async with asyncio.TaskGroup() as group:
@@ -110,7 +110,7 @@ class Attachment:
             self._finish(AttachOutcome.GONE)
 
     async def _copy_input(self) -> None:
-        """The client's input to the process. Its end is no end of the attachment: output goes on."""
+        """Copy the client's input to the process. Output continues after EOF."""
         keys = DetachFilter(self._options.keys) if self._options.keys else None
         try:
             while data := await self._client.read():
@@ -126,20 +126,20 @@ class Attachment:
             self._streams.close_stdin()
 
     async def _write_stdin(self, data: bytes) -> None:
-        """Write to stdin. Where the process has ended, what is left of its output is still sent."""
+        """Write to stdin, ignoring errors so that the remaining output of an exited process is still sent."""
         with contextlib.suppress(ConnectionError):
             await self._streams.write(data)
 
 
 @contextmanager
 def watch_hangup(connection: int | None, callback: Callable[[], None]) -> Iterator[None]:
-    """Call `callback` when the socket's other end is closed for good (a half-closed one is not)."""
+    """Call `callback` when the peer closes the socket completely. A half-close does not count."""
     if connection is None:
         yield
         return
     loop = asyncio.get_running_loop()
     with select.epoll() as poll:
-        poll.register(connection, 0)  # a hang-up is always told
+        poll.register(connection, 0)  # EPOLLHUP is always reported
 
         def on_hangup() -> None:
             loop.remove_reader(poll.fileno())
@@ -153,7 +153,7 @@ def watch_hangup(connection: int | None, callback: Callable[[], None]) -> Iterat
 
 
 def parse_detach_keys(text: str) -> bytes:
-    """The bytes of "ctrl-p,ctrl-q" or "a,b". Raises InvalidArgument with Docker's words."""
+    """Convert a key sequence such as "ctrl-p,ctrl-q" or "a,b" to bytes. Raises InvalidArgument with Docker's message."""
     keys = bytearray()
     for key in text.split(","):
         control = (
@@ -169,14 +169,14 @@ def parse_detach_keys(text: str) -> bytes:
 
 
 class DetachFilter:
-    """Passes a terminal's input on until the sequence comes. A beginning of it is held back until it is decided."""
+    """Scans terminal input for the detach sequence. A partial match is withheld until it completes or fails."""
 
     def __init__(self, keys: bytes) -> None:
         self._keys = keys
         self._matched = 0
 
     def feed(self, data: bytes) -> tuple[bytes, bool]:
-        """(what goes to the process, whether the sequence is complete)."""
+        """Return the bytes to forward to the process, and whether the sequence is complete."""
         passed = bytearray()
         for byte in data:
             if byte == self._keys[self._matched]:

@@ -1,7 +1,6 @@
-"""The audit log of one node: a line of JSON for each request that changes something here or in the cluster, takes files or keys away, or
-was forbidden.
+"""Writes a node's audit log: one JSON line for each request that changes state, reads files or keys, or is denied.
 
-Neither bodies nor headers are in it, and of the query only what names objects: all else may be secret.
+Bodies and headers are never logged, and only query parameters that name objects are, because everything else may be secret.
 """
 
 from __future__ import annotations
@@ -27,22 +26,22 @@ from worker.membership.membership import Membership
 from worker.node import host
 
 SYSLOG = "syslog"
-MAX_FIELD_LENGTH = 300  # characters of a path and of a name
-STATUS_CLIENT_CLOSED = 499  # the status where the client went away, or the daemon stopped, before there was an answer
+MAX_FIELD_LENGTH = 300  # characters of a path or name
+STATUS_CLIENT_CLOSED = 499  # the client disconnected or the daemon stopped before the response
 _VERSION_PREFIX = re.compile(r"^/v[0-9]+\.[0-9]+(?=/)")
-_LOGGED_PARAMETERS = ("name", "container", "fromImage", "repo", "tag", "t", "reference")  # of the query
+_LOGGED_PARAMETERS = ("name", "container", "fromImage", "repo", "tag", "t", "reference")
 _READ_METHODS = ("GET", "HEAD", "OPTIONS")
 _UNAUDITED_WRITES = re.compile(
     r"/auth|/session|/dashboard/(project|ticket)|/containers/[^/]+/(wait|resize)|/exec/[^/]+/resize|/build/cancel"
     r"|/v2/.+/blobs/uploads/?.*|/shoal/v1/(build/agent|checkup|repository)"
 )
-_SENSITIVE_READS = re.compile(  # reads that enter a container, or take away what is in one, or the keys to everything
+_SENSITIVE_READS = re.compile(  # reads that enter a container, or expose its files, an image or the cluster's keys
     r"/containers/[^/]+/(attach/ws|archive|export)|/dashboard/exec/[^/]+|/images(/.+)?/get|/shoal/v1/cluster/backup|/swarm/unlockkey"
 )
 
 
 def create_audit_queue(setting: str) -> LogQueue | None:
-    """Where the lines go: nowhere for "", else FILE, syslog or syslog:ADDRESS. Raises InvalidArgument."""
+    """Create the log queue for the setting FILE, syslog or syslog:ADDRESS, or return None for "". Raises InvalidArgument."""
     if not setting:
         return None
     kind, _, address = setting.partition(":")
@@ -61,7 +60,7 @@ def create_audit_queue(setting: str) -> LogQueue | None:
 
 
 class AuditLog:
-    """`note` is the outermost middleware."""
+    """Logs audited requests. `record_request` must be the outermost middleware."""
 
     def __init__(self, queue: LogQueue, membership: Membership) -> None:
         self._queue = queue
@@ -69,7 +68,7 @@ class AuditLog:
 
     @web.middleware
     async def record_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        caller.set_caller(caller.DAEMON)  # the connection's last request may have been another user's
+        caller.set_caller(caller.DAEMON)  # the previous request on this connection may be another user's
         began, status = time.monotonic(), STATUS_CLIENT_CLOSED
         try:
             response = await handler(request)
@@ -102,7 +101,7 @@ class AuditLog:
 
 
 def should_audit(method: str, path: str) -> bool:
-    """Whether such a request is there to change something. `path` is without the API's version."""
+    """Return whether a request changes state or reads sensitive data. `path` has no API version prefix."""
     if method in _READ_METHODS:
         return method == "GET" and _SENSITIVE_READS.fullmatch(path) is not None
     return _UNAUDITED_WRITES.fullmatch(path) is None

@@ -1,4 +1,4 @@
-"""`GET /shoal/v1/web/authority`: the certificate of this node's authority for web addresses that end in localhost or internal, as PEM."""
+"""Serves `GET /shoal/v1/web/authority`, the PEM certificate of this node's CA for hostnames that end in localhost or internal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Endpoints of volumes' backups: /shoal/v1/volumes/…"""
+"""Serves the volume backup endpoints under /shoal/v1/volumes."""
 
 from __future__ import annotations
 
@@ -18,8 +18,12 @@ ProgressMessages = AsyncGenerator[dict[str, Any], None]
 
 
 class BackupRequestBase(EngineSpec, frozen=True, kw_only=True, omit_defaults=True):
-    """`target`: a folder, an address of restic's, or the name of one; of a backup also empty, for that of the volume's plan. `key`: of a
-    repository that this node does not know yet. `on`: the node that does the work. `account`: the target as another node knows it."""
+    """Holds the fields common to all backup requests.
+
+    `target` is a directory, a restic address or a target name; for a backup it may be empty to use the target of the volume's
+    plan. `key` unlocks a repository that this node does not know yet. `on` is the node that does the work. `account` is the full
+    target, with credentials, as passed by another node.
+    """
 
     target: str = ""
     key: str = ""
@@ -36,14 +40,17 @@ class BackupRequest(BackupRequestBase, frozen=True, kw_only=True):
 
 
 class SnapshotsRequest(BackupRequestBase, frozen=True, kw_only=True):
-    """`volume`: "" for all."""
+    """Requests a list of snapshots. An empty `volume` means all volumes."""
 
     volume: str = ""
 
 
 class RestoreRequest(BackupRequestBase, frozen=True, kw_only=True):
-    """`to`: the new volume's name, if not the old one. `at`: a time as `since` of logs. `node`: whose snapshots, the beginning of an id.
-    `set_aside`: a volume of that name gets another one."""
+    """Requests a restore.
+
+    `to` is the new volume's name, if different. `at` is a time in the format of the logs `since` parameter. `node` is an id
+    prefix that selects whose snapshots to use. `set_aside` renames an existing volume with that name.
+    """
 
     volume: str
     to: str = ""
@@ -53,13 +60,13 @@ class RestoreRequest(BackupRequestBase, frozen=True, kw_only=True):
 
 
 class CheckRequest(BackupRequestBase, frozen=True, kw_only=True):
-    """`data`: read all data, too."""
+    """Requests a repository check. `data` also reads all data."""
 
     data: bool = False
 
 
 class BackupExecutor(Protocol):
-    """Who does what users ask for: this node, or the one with the volume."""
+    """Executes backup requests, either on this node or on the node that has the volume."""
 
     def back_up(self, asked: BackupRequest) -> ProgressMessages: ...
 
@@ -71,7 +78,7 @@ class BackupExecutor(Protocol):
 
 
 class LocalBackupExecutor:
-    """This node, for its own users."""
+    """Executes backup requests on this node."""
 
     def __init__(self, backups: BackupOperations) -> None:
         self._backups = backups
@@ -98,13 +105,13 @@ class LocalBackupExecutor:
 
 
 def backup_routes(worker: BackupExecutor) -> list[web.RouteDef]:
-    """Progress comes as JSON lines, like a pull's."""
+    """Return the backup routes. Progress is streamed as JSON lines, as for a pull."""
 
     async def back_up(request: web.Request) -> web.StreamResponse:
         return await stream_json_messages(request, worker.back_up(await http.read_json(request, BackupRequest)))
 
     async def snapshots(request: web.Request) -> web.Response:
-        """A POST, because an address may hold a password."""
+        """List snapshots. This is a POST because a target address may contain a password."""
         return http.json_response(await worker.snapshots(await http.read_json(request, SnapshotsRequest)))
 
     async def restore(request: web.Request) -> web.StreamResponse:

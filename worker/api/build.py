@@ -1,4 +1,4 @@
-"""Endpoints of building: POST /build as Docker's classic builder has it, BuildKit's protocol, and pruning the cache."""
+"""Serves the build endpoints: Docker's classic POST /build, the BuildKit protocol and cache pruning."""
 
 from __future__ import annotations
 
@@ -40,10 +40,10 @@ if TYPE_CHECKING:
     from worker.distribution.progress import ProgressReporter
 
 T = TypeVar("T")
-REMOTE_SESSION = "client-session"  # in the place of a remote context's address
+REMOTE_SESSION = "client-session"  # special value of the `remote` parameter
 SECRETS_HEADER = "X-Shoal-Build-Secrets"
-EVENTS_HEADER = "X-Shoal-Events"  # asks for the builder's own events instead of the classic builder's lines
-_MAX_PENDING_MESSAGES = 20_000  # messages that a slow client may leave unread before output is left out
+EVENTS_HEADER = "X-Shoal-Events"  # requests raw builder events instead of classic output
+_MAX_PENDING_MESSAGES = 20_000  # unread messages before build output is dropped
 _RESOURCE_PARAMETERS = {
     "memory": "memory",
     "memswap": "memory_swap",
@@ -65,7 +65,7 @@ class BuildOutputSpec(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class _LoadResources(NamedTuple):
-    """With which a build's context is had: `folder` is the build's own, and `stack` ends with the build."""
+    """Holds the resources for loading a build context. `folder` is the build's workspace, and `stack` closes when the build finishes."""
 
     client: BuildClient
     folder: Path
@@ -74,7 +74,7 @@ class _LoadResources(NamedTuple):
     stack: AsyncExitStack
 
 
-LoadedBuild = tuple[BuildRequest, BuildContext]  # the request with its Dockerfile
+LoadedBuild = tuple[BuildRequest, BuildContext]  # the request includes the Dockerfile text
 ContextLoader = Callable[[web.Request, BuildRequest, _LoadResources], Awaitable[LoadedBuild]]
 
 
@@ -99,7 +99,7 @@ class _BuildEndpoints:
         self.agents = SshAgentBroker()
 
     async def build(self, request: web.Request) -> web.StreamResponse:
-        """Messages as JSON lines. What fails before the first is an HTTP error, later it is a message."""
+        """Stream the build as JSON lines. A failure before the first line is an HTTP error; later ones are error messages."""
         kind, _, id = request.query.get("buildid", "").rpartition(":")
         if kind == UPLOAD_REQUEST:
             await self._tracker.offer_context(id, request)
@@ -107,7 +107,7 @@ class _BuildEndpoints:
         return await self._stream_build(request, self._load_context)
 
     async def build_from_listing(self, request: web.Request) -> web.StreamResponse:
-        """The same of a folder that is kept here from build to build. 409 names the files whose contents must come along."""
+        """Build from a directory that is mirrored here between builds. A 409 response lists the files that the client must upload."""
         from worker.build.mirrors import ContentsMissing
 
         try:
@@ -131,7 +131,10 @@ class _BuildEndpoints:
         return http.empty_response(200)
 
     async def _build_client(self, request: web.Request) -> BuildClient:
-        """Who has secrets and accounts: BuildKit's session, or the request's headers. Raises Unavailable, InvalidArgument."""
+        """Return the provider of secrets and credentials: the BuildKit session or the request headers.
+
+        Raises Unavailable and InvalidArgument.
+        """
         if _wants_buildkit_trace(request) and (id := request.query.get("session")):
             return await self._buildkit.frontend.get_session(id)
         return _HeaderClient(request, _parse_secrets(request), self.agents)
@@ -147,10 +150,10 @@ class _BuildEndpoints:
             board = _create_trace_state(request)
             wanted, context = await load(request, wanted, _LoadResources(client, folder, board, helpers, stack))
             if further := _parse_optional_json(request.query.get("contexts"), dict[str, str], {}):
-                sent = folder if context.identity else context.folder  # nothing is taken out of a folder that is kept
+                sent = folder if context.identity else context.folder  # never move files out of a cached directory
                 wanted = await self._add_named_contexts(further, wanted, sent, client, helpers, stack)
             files = [export for export in _parse_exports(request) if export.kind != "moby"]
-            if files:  # instead of an image with a name
+            if files:  # export files instead of tagging an image
                 wanted = msgspec.structs.replace(wanted, tags=())
             quiet = http.query_bool(request, "q")
 
@@ -171,7 +174,7 @@ class _BuildEndpoints:
                 yield json_line(**message)
 
     def _intermediate_containers(self, request: web.Request) -> IntermediateContainers | None:
-        """Only clients of Docker's classic builder know of containers that are left."""
+        """Return the tracker for intermediate containers, which only classic builder clients expect."""
         if not _is_classic(request):
             return None
         from worker.build.leftovers import IntermediateContainers
@@ -181,7 +184,7 @@ class _BuildEndpoints:
         return IntermediateContainers(self._engine.containers, succeeded=succeeded, failed=not every)
 
     async def _load_context(self, request: web.Request, wanted: BuildRequest, means: _LoadResources) -> LoadedBuild:
-        """The context from where `remote` says it is."""
+        """Load the context from the source that the `remote` parameter selects."""
         if request.query.get("remote") == REMOTE_SESSION:
             return await self._load_from_session(wanted, means)
         if request.query.get("remote") == UPLOAD_REQUEST:
@@ -192,7 +195,7 @@ class _BuildEndpoints:
     async def _load_from_listing(
         self, request: web.Request, wanted: BuildRequest, means: _LoadResources
     ) -> LoadedBuild:
-        """Raises Lacking."""
+        """Update the mirrored directory from the request and use it as the context. Raises an error that lists any missing files."""
         from worker.build.contexts import split_leading_dockerfile
         from worker.build.mirrors import update_mirror
 
@@ -207,7 +210,7 @@ class _BuildEndpoints:
     async def _load_from_request(
         self, request: web.Request, wanted: BuildRequest, means: _LoadResources
     ) -> LoadedBuild:
-        """Fetch or unpack the context, and read the Dockerfile in it."""
+        """Fetch or unpack the context and read its Dockerfile."""
         from worker.build.contexts import fetch_remote, read_dockerfile, receive_context
         from worker.build.gitclone import clone_source
 
@@ -217,7 +220,7 @@ class _BuildEndpoints:
         if source := parse_git(remote):
             context = BuildContext(folder=await clone_source(source, folder, means.client))
             text = read_dockerfile(context.folder, name)
-        elif request.query.get("contexts"):  # their folders are taken out of the archive's
+        elif request.query.get("contexts"):  # named contexts are moved out of the unpacked archive
             text, context = await receive_context(body, folder, name, means.helpers, room), BuildContext(folder=folder)
         else:
             text, context = await self._archives.receive(body, folder, name, means.helpers, room)
@@ -238,7 +241,7 @@ class _BuildEndpoints:
         helpers: HelperPool,
         stack: AsyncExitStack,
     ) -> BuildRequest:
-        """The request with its further contexts."""
+        """Return the request with its additional named contexts."""
         from worker.build.contexts import resolve_named_contexts
 
         apart = await stack.enter_async_context(self._engine.builder.workspace())
@@ -247,7 +250,7 @@ class _BuildEndpoints:
         return msgspec.structs.replace(wanted, contexts=contexts)
 
     async def _load_from_session(self, wanted: BuildRequest, means: _LoadResources) -> LoadedBuild:
-        """The same from the client's directories."""
+        """Load the context and Dockerfile from the client's BuildKit session."""
         from worker.buildkit.attributes import FrontendOptions
         from worker.buildkit.session import BuildSession
         from worker.buildkit.sources import SourceFetcher
@@ -277,17 +280,17 @@ class _BuildEndpoints:
 
 
 def _wants_buildkit_trace(request: web.Request) -> bool:
-    """Whether the client wants BuildKit's messages."""
+    """Return whether the client requested BuildKit's messages."""
     return request.query.get("version") == "2"
 
 
 def _is_classic(request: web.Request) -> bool:
-    """Whether the client knows Docker's classic builder."""
+    """Return whether the client expects the output of Docker's classic builder."""
     return not (_wants_buildkit_trace(request) or EVENTS_HEADER in request.headers)
 
 
 def _parse_exports(request: web.Request) -> Sequence[Export]:
-    """Raises InvalidArgument, Unsupported."""
+    """Parse the `outputs` parameter. Raises InvalidArgument and Unsupported."""
     if not (outputs := _parse_optional_json(request.query.get("outputs"), list[BuildOutputSpec], [])):
         return ()
     from worker.buildkit.exports import parse_exporters
@@ -312,7 +315,7 @@ def _create_formatter(
     *,
     quiet: bool,
 ) -> ClassicFormatter | RawEventFormatter | TraceFormatter:
-    """The build's story in the words that the client asks for."""
+    """Return the formatter for the progress output that the client requested."""
     from worker.api.buildstream import ClassicFormatter, RawEventFormatter, TraceFormatter
 
     if board is not None:
@@ -333,7 +336,7 @@ def _error_detail(error: ShoalError) -> dict[str, Any]:
 
 
 def _parse_build_request(request: web.Request) -> BuildRequest:
-    """The request's parameters; the Dockerfile is still to come. Raises InvalidArgument, Unsupported."""
+    """Parse the build parameters, leaving the Dockerfile text empty. Raises InvalidArgument and Unsupported."""
     query = request.query
     if unknown := sorted(set(query) - _KNOWN_PARAMETERS):
         http.record_unknown_fields(request, unknown)
@@ -389,7 +392,7 @@ def _parse_optional_json(text: str | None, kind: type[T], default: T) -> T:
 
 
 def _parse_secrets(request: web.Request) -> dict[str, bytes]:
-    """Those that came with the request. Raises InvalidArgument."""
+    """Decode the build secrets from the request header. Raises InvalidArgument."""
     try:
         text = request.headers.get(SECRETS_HEADER, "")
         found = msgspec.json.decode(
@@ -403,7 +406,7 @@ def _parse_secrets(request: web.Request) -> dict[str, bytes]:
 
 
 class _HeaderClient(StaticBuildClient):
-    """Its accounts are in X-Registry-Config; its agents come by connections of their own."""
+    """Reads registry credentials from X-Registry-Config and reaches SSH agents over separate connections."""
 
     def __init__(self, request: web.Request, secrets: dict[str, bytes], agents: SshAgentBroker) -> None:
         super().__init__(secrets)

@@ -1,4 +1,4 @@
-"""Builds by the ids that clients give them: cancelling one, and its context in a request of its own."""
+"""Tracks builds by their client-assigned ids, for cancellation and for contexts uploaded in a separate request."""
 
 from __future__ import annotations
 
@@ -12,9 +12,7 @@ from common.errors import NotFound, Unavailable
 from common.rendezvous import OFFER_TIMEOUT, Rendezvous
 from common.within import wait_event
 
-UPLOAD_REQUEST = (
-    "upload-request"  # in the place of a remote context's address, and before the build's id where the context comes
-)
+UPLOAD_REQUEST = "upload-request"  # value of `remote`, and prefix of the upload's build id
 
 
 class _ContextUpload:
@@ -30,7 +28,7 @@ class BuildTracker:
 
     @asynccontextmanager
     async def track(self, id: str) -> AsyncIterator[None]:
-        """The build's work. Raises Unavailable where it is cancelled."""
+        """Register a build for the duration of the block. Raises Unavailable if it is canceled."""
         try:
             async with asyncio.timeout(None) as limit:
                 self._running[id] = limit
@@ -44,12 +42,12 @@ class BuildTracker:
                 del self._running[id]
 
     def cancel(self, id: str) -> None:
-        """Nothing happens where it has ended."""
+        """Cancel a build if it is still running."""
         if limit := self._running.get(id):
             limit.reschedule(asyncio.get_running_loop().time())
 
     async def offer_context(self, id: str, request: web.Request) -> None:
-        """Until the build has read the request's body. Raises NotFound where none comes for it."""
+        """Offer a request body as a build's context and wait until it has been read. Raises NotFound if no build claims it."""
         upload = _ContextUpload(request)
         with self._uploads.offer(id, upload):
             if not await wait_event(OFFER_TIMEOUT, upload.claimed):
@@ -58,7 +56,7 @@ class BuildTracker:
 
     @asynccontextmanager
     async def claim_context(self, id: str) -> AsyncIterator[web.Request]:
-        """The request with the build's context. Raises NotFound where it does not come."""
+        """Yield the request that carries the build's context. Raises NotFound if it does not arrive in time."""
         try:
             upload = await self._uploads.get(id)
         except TimeoutError:

@@ -1,4 +1,4 @@
-"""POST /grpc and /session: connections that leave HTTP/1.1 for BuildKit's protocol (worker/buildkit)."""
+"""Serves POST /grpc and /session, which upgrade the connection to BuildKit's protocol (worker/buildkit)."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class BuildKitEndpoints:
         return BuildKitFrontend(self._engine.builder, self._engine.builder.cache, platform.node())
 
     async def send_files(self, client: BuildClient, board: StatusBuffer | None, export: Export, image: str) -> None:
-        """What an image holds, to a client that has a session. Raises InvalidArgument."""
+        """Send an image's files to the client over its session. Raises InvalidArgument if it has none."""
         from worker.buildkit.outputs import send_files
         from worker.buildkit.session import BuildSession
 
@@ -64,7 +64,7 @@ class BuildKitEndpoints:
 
 
 async def _upgrade_to_http2(request: web.Request) -> HijackedConnection:
-    """Raises InvalidArgument for a client that does not ask for HTTP/2."""
+    """Take over the connection for HTTP/2. Raises InvalidArgument if the client did not request the upgrade."""
     asked = request.headers.get("Upgrade", "").lower()
     if asked == UPGRADE_PRIOR_KNOWLEDGE:
         return take_over_connection(request)

@@ -1,6 +1,6 @@
-"""A build's events as the messages of Docker's classic builder: "Step 1/5 : FROM busybox", " ---> 3f57d9401f8d".
+"""Formats build events for clients: as classic builder output ("Step 1/5 : FROM busybox"), BuildKit traces or raw events.
 
-Steps that ran side by side are told one after the other, in the Dockerfile's order.
+Classic output reports steps that ran in parallel sequentially, in Dockerfile order.
 """
 
 from __future__ import annotations
@@ -21,14 +21,12 @@ if TYPE_CHECKING:
     from worker.distribution.progress import ProgressReporter
 
 Message = dict[str, Any]
-_MAX_PENDING_TRACES = (
-    100  # of BuildKit's messages that wait for the client: then the board keeps the latest state of each step
-)
+_MAX_PENDING_TRACES = 100  # beyond this, only the latest state of each step is kept
 _RED, _RESET = "\x1b[91m", "\x1b[0m"
 
 
 class ClassicFormatter:
-    """A build's progress; every message goes to `say` at once or when its step's turn comes."""
+    """Formats events as classic builder output. Messages go to `say` immediately, or are buffered until earlier steps finish."""
 
     def __init__(self, say: Callable[[Message], None], leftovers: IntermediateContainers) -> None:
         self._emit = say
@@ -36,9 +34,9 @@ class ClassicFormatter:
         self._current_step = 1
         self._buffered: dict[int, list[Message]] = {}
         self._finished_steps: set[int] = set()
-        self._step_numbers: dict[str, int] = {}  # step id → number of the step that it is told with
+        self._step_numbers: dict[str, int] = {}  # step id → number of the step it is reported under
         self._decoders: dict[tuple[str, int], codecs.IncrementalDecoder] = {}
-        self._unannounced_runs: set[str] = set()  # of which it was not said that they run
+        self._unannounced_runs: set[str] = set()  # steps whose "Running in" line is still due
         self._announced_runs: set[str] = set()
 
     def __call__(self, event: BuildEvent) -> None:
@@ -53,7 +51,7 @@ class ClassicFormatter:
         _emit_result(self._emit, image, tags)
 
     def _step_number(self, step: BuildStep) -> int:
-        """Steps that no plan foresaw follow the one they wait for; the export is not told."""
+        """Return the step number to report under. Unplanned steps use that of their first input; the export step gets 0 and is hidden."""
         if step.id not in self._step_numbers and step.text != "exporting to image":
             self._step_numbers[step.id] = self._step_numbers.get(step.inputs[0], 0) if step.inputs else 0
         return self._step_numbers.get(step.id, 0)
@@ -72,7 +70,7 @@ class ClassicFormatter:
         elif isinstance(event, Kept):
             if event.id:
                 self._emit_in_order(step, {"aux": {"ID": event.id}})
-            else:  # the stage has failed, and nothing needs it: its further steps never come
+            else:  # an unneeded stage failed, so its other steps never run
                 self._finished_steps.update(range(step.number - step.stage_total + 1, step.number))
             self._advance(step)
         else:
@@ -126,11 +124,11 @@ class ClassicFormatter:
                     self._flush(place)
 
     def _is_last_of_stage(self, step: BuildStep) -> bool:
-        """Whether it is its stage's last, and that becomes an image, which is told before the next stage."""
+        """Return whether the step is the last of an intermediate stage, whose image id is reported before the next stage."""
         return step.stage_number == step.stage_total and 0 < step.number < step.total
 
     def _advance(self, step: BuildStep) -> None:
-        """After a step that is over."""
+        """Mark a step as finished and flush the output of the steps that follow it."""
         if step.number:
             self._finished_steps.add(step.number)
         while self._current_step in self._finished_steps:
@@ -150,7 +148,7 @@ class ClassicFormatter:
 
 
 class TraceFormatter:
-    """A build's events as BuildKit's messages: what `board` makes of them."""
+    """Formats events as BuildKit trace messages, using `board` to track the state of each step."""
 
     def __init__(self, board: StatusBuffer, progress: ProgressReporter, *, quiet: bool) -> None:
         self._trace_state = board
@@ -174,7 +172,7 @@ class TraceFormatter:
 
 
 class RawEventFormatter:
-    """A build's events as they are (worker/build/base.py), each as a message whose "type" is its name; output is base64."""
+    """Sends raw events (worker/build/base.py), with the event name in "type" and output in base64."""
 
     def __init__(self, say: Callable[[Message], None]) -> None:
         self._emit = say

@@ -1,4 +1,4 @@
-"""`POST /shoal/v1/checkup`: what is wrong with the cluster and its nodes, asked on any of them."""
+"""Serves `POST /shoal/v1/checkup`, which diagnoses the cluster and all its nodes from any node."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from worker.node import host
 from worker.node.node import Engine
 from worker.session.diagnosis import build_doctor_report
 
-CLUSTER_CHECK_TIMEOUT = 70.0  # seconds: a node that hangs is given up by the managers after 60
+CLUSTER_CHECK_TIMEOUT = 70.0  # seconds; the managers time out a hung node after 60
 
 
 def routes(engine: Engine, manager: ManagerApi, health: NodeChecker) -> list[web.RouteDef]:
@@ -67,7 +67,7 @@ async def _run_checkup(engine: Engine, manager: ManagerApi, health: NodeChecker,
 
 
 async def _check_local_node(engine: Engine, health: NodeChecker, wish: CheckupRequest) -> list[Finding]:
-    """This node, where no manager can ask it, or the others are not this node's to repair."""
+    """Diagnose only this node, for when no manager can reach it or it is not allowed to repair the others."""
     report = await build_doctor_report(
         engine.networks, NetworkRequest(id="", repair=wish.repair, whole=True), "", _no_wait, health.run_checks
     )
@@ -79,7 +79,7 @@ async def _check_local_node(engine: Engine, health: NodeChecker, wish: CheckupRe
 
 
 def _unchecked_nodes_finding(error: ShoalError) -> Finding:
-    """A node without a manager gets no tasks: that is more than a gap in what was looked at."""
+    """Explain why the other nodes were not checked. An unreachable manager is an error, because this node then gets no tasks."""
     level = UNKNOWN
     if isinstance(error, NotFound):
         text, step = "only this node was looked at: its manager runs an older Shoal", "upgrade the managers"
@@ -94,4 +94,4 @@ def _unchecked_nodes_finding(error: ShoalError) -> Finding:
 
 
 async def _no_wait() -> None:
-    """No manager has told anything before."""
+    """Do nothing: without a manager, there are no assignments to wait for."""

@@ -1,4 +1,4 @@
-"""The cluster's endpoints on a worker's socket: handed on to the manager of this node, unchanged but for what this node has to add."""
+"""Forwards cluster endpoints from the node's API to its manager, adding node-local information where needed."""
 
 from __future__ import annotations
 
@@ -34,8 +34,10 @@ async def forward_to_manager(
     body: bytes | None = None,
     more: Mapping[str, str] = _NO_HEADERS,
 ) -> web.StreamResponse:
-    """Hand a client's request on, maybe with another body and `more` headers, and stream the answer back. Raises Unavailable, also on a
-    node without a manager."""
+    """Forward a request to the manager and stream the response, optionally replacing the `body` and adding `more` headers.
+
+    Raises Unavailable, including on a node that has no manager.
+    """
     manager.require_local_manager()
     return await manager.retry_while_starting(
         lambda: _forward_once(manager, request, path, body, more),
@@ -88,7 +90,7 @@ def _stack_volume_names(engine: Engine, stack: str) -> list[str]:
 
 
 def _used_ports_header(engine: Engine) -> dict[str, str]:
-    """What tells the manager which ports services cannot have here. Those of tasks it knows itself."""
+    """Return a header listing the local ports that services cannot publish. The manager already knows the ports of tasks."""
     containers = {
         f"{binding.host_port}/{text.partition('/')[2]}": container.name
         for container in engine.containers.list()
@@ -104,6 +106,6 @@ def _used_ports_header(engine: Engine) -> dict[str, str]:
 
 
 def _route_prefix(route: str) -> str:
-    """GET /services/{id} → services, GET /shoal/v1/cluster/audit → shoal/v1/cluster"""
+    """Return a route's path prefix: "services" for GET /services/{id}, "shoal/v1/cluster" for GET /shoal/v1/cluster/audit."""
     words = route.split("/")[1:]
     return "/".join(words[:3] if words[0] == "shoal" else words[:1])

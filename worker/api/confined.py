@@ -1,6 +1,6 @@
-"""What users with the role deploy reach on a node: the containers of their stacks' tasks, and nothing that would lead out of them.
+"""Restricts users with the deploy role to their stacks' task containers, and blocks operations that could escape them.
 
-Whose a task is, its manager says: labels of containers are for anybody to write.
+Task ownership is checked with the manager, because container labels can be forged.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from worker.engine.bundle.execspec import ExecRequest
 from worker.engine.container.container import SERVICE_LABEL, TASK_LABEL
 from worker.node.node import Engine
 
-ManagerQuery = Callable[..., Awaitable[Any]]  # the manager's JSON at a path, or a default
+ManagerQuery = Callable[..., Awaitable[Any]]  # gets the manager's JSON at a path, or a default
 _EXEC_ROUTE = "POST /containers/{id}/exec"
 
 
 class DeployAccessControl:
-    """`check` is a middleware behind the one that looks on other nodes for containers that are not found here."""
+    """Enforces the deploy role. Its middleware must run inside the one that looks for missing containers on other nodes."""
 
     def __init__(self, engine: Engine, ask: ManagerQuery) -> None:
         self._engine = engine
@@ -35,7 +35,7 @@ class DeployAccessControl:
 
     @web.middleware
     async def authorize(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Raises NotFound, Forbidden."""
+        """Authorize the request and filter list responses. Raises NotFound and Forbidden."""
         if caller.current().role != DEPLOY:
             return await handler(request)
         name = route_name(request)
@@ -48,13 +48,13 @@ class DeployAccessControl:
         return await handler(request)
 
     async def _check_container(self, name: str, reference: str) -> None:
-        """What others have is not found, before anything else is said of the request. Raises NotFound, Forbidden."""
+        """Raise NotFound for other users' containers before any other error can reveal them. Also raises Forbidden."""
         kind, what = ("exec", "exec instance") if "/exec/" in name else ("container", "container")
         nothing = NotFound(f"No such {what}: {reference}", (kind, reference))
         execs, containers = self._engine.execs, self._engine.containers
         try:
             found = execs.get(reference).container if kind == "exec" else containers.get(reference)
-        except InvalidArgument:  # the ids of several begin so, and not all may be the asker's
+        except InvalidArgument:  # an ambiguous id prefix may match other users' containers
             raise nothing from None
         place = await self._query_manager(f"{LOCATE_PATH}/{found.labels.get(TASK_LABEL) or '-'}", None)
         if place is None:
@@ -72,12 +72,12 @@ class DeployAccessControl:
 
 
 async def visible_service_ids(ask: ManagerQuery) -> set[str]:
-    """Ids of those that the asker may know of."""
+    """Return the ids of the services that the caller is allowed to see."""
     return {service["ID"] for service in await ask("/services", [])}
 
 
 def check_container_entry(name: str, place: ContainerLocation) -> None:
-    """Raises Forbidden where the asker could do in this container what none of his own may."""
+    """Raise Forbidden if the route enters a container that has privileges the caller's own containers could not have."""
     if has_route_flag(name, ENTERS) and place.closed:
         raise Forbidden(
             f"{place.task_name} {place.closed}, so only an admin may enter it", ("container", place.container_id)

@@ -1,4 +1,4 @@
-"""How many connections the API takes at once: each is an open file, and the daemon needs some for its own work."""
+"""Limits concurrent API connections, so that the daemon keeps enough file descriptors for its own work."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ OVERLOADED_STATUS = 503
 
 
 class ConnectionLimitRunner(web.AppRunner):
-    """Answers connections over the limit by a sentence, without looking at what they ask."""
+    """Rejects connections over the limit with a 503 response, without reading the request."""
 
     @property
     def server(self) -> Any:
-        """What makes a connection's protocol, for the listening sockets."""
+        """Return the protocol factory for the listening sockets."""
         server = super().server
         files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         most = min(limits.current_limits().connections, files // 2)
@@ -34,9 +34,9 @@ class ConnectionLimitRunner(web.AppRunner):
 
 
 class _RejectionProtocol(asyncio.Protocol):
-    """Stays open for a moment: a client that still writes its request would lose the answer."""
+    """Sends the 503 and closes after a delay, because a client that is still writing its request would lose the response."""
 
-    transport = None  # as of a connection that has ended: nobody has to look after it
+    transport = None  # looks like a closed connection, so it needs no cleanup
 
     def __init__(self, most: int) -> None:
         self._limit = most

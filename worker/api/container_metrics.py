@@ -1,6 +1,6 @@
-"""What each running container uses, for Prometheus.
+"""Exports the resource usage of running containers to Prometheus.
 
-A task goes by its slot (web.1), not by its own name: a replaced task goes on with the same series, so that their number stays small.
+Tasks are labeled by slot (web.1) rather than by name, so a replacement continues the same series and cardinality stays low.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ async def collect_container_metrics(engine: Engine) -> MetricsPage:
     for container in engine.containers.list():
         if container.running:
             await _add_container_usage(engine, container, found)
-            await asyncio.sleep(0)  # there may be a thousand of them
+            await asyncio.sleep(0)  # yield to the loop: there may be thousands
     made = MetricsPage("shoal_container_")
     made.series("memory_bytes", "Memory that the container uses, caches included", LABELS, found["memory"])
     for name, help in {
@@ -46,7 +46,7 @@ async def _add_container_usage(
     try:
         used = await engine.runtime.stats(container.id)
         networks = engine.networks.stats(container.id).values()
-    except NotFound:  # it ends just now
+    except NotFound:  # it just exited
         return
     found["memory"][key] += used["memory_stats"].get("usage", 0)
     found["cpu_seconds"][key] += used["cpu_stats"]["cpu_usage"]["total_usage"] / 1e9
@@ -59,6 +59,6 @@ async def _add_container_usage(
 
 
 def label_values(container: Container) -> LabelValues:
-    """The values of LABELS. During an update two tasks of a slot may run: they count together."""
+    """Return the container's values for LABELS. During an update, two tasks of one slot are summed."""
     task = container.labels.get(_TASK_NAME_LABEL, "")
     return task.rpartition(".")[0] or container.name, container.labels.get(SERVICE_NAME_LABEL, "")

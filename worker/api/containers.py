@@ -1,6 +1,6 @@
-"""The endpoints of a container's life: list, create, inspect, start, stop, restart, kill, pause, update, wait, remove, prune.
+"""Serves the container lifecycle endpoints: list, create, inspect, start, stop, restart, kill, pause, update, wait, remove and prune.
 
-Streams (logs, attach), execs, stats and archives have modules of their own.
+Logs, attach, exec, stats and archives have their own modules.
 """
 
 from __future__ import annotations
@@ -45,11 +45,11 @@ from worker.runtime.oci import available_runtimes
 
 
 class ContainerCreateRequest(ContainerConfig, frozen=True, kw_only=True):
-    """The body of POST /containers/create."""
+    """Represents the body of POST /containers/create."""
 
     host_config: HostConfig = HostConfig()
     networking_config: NetworkingConfig = NetworkingConfig()
-    runtime: str | None = None  # docker-py's create_container() names it here
+    runtime: str | None = None  # docker-py's create_container() sends it here
 
 
 class _ContainerEndpoints:
@@ -148,9 +148,9 @@ class _ContainerEndpoints:
         return empty_response()
 
     async def wait(self, request: web.Request) -> web.StreamResponse:
-        """The head goes out at once: clients start the container only when they know that the wait is registered.
+        """Send the response headers immediately, because clients start the container only once the wait is registered.
 
-        Clients of versions before 1.30 expect it with the answer.
+        Clients older than API 1.30 expect the headers together with the result.
         """
         condition = request.query.get("condition", "")
         future = self._containers.wait(_container_ref(request), condition)
@@ -197,7 +197,7 @@ def _container_ref(request: web.Request) -> str:
 
 
 def _container_or_link_ref(request: web.Request) -> str:
-    """A link's name is CONTAINER/ALIAS."""
+    """Return the container reference, or CONTAINER/ALIAS for a link."""
     alias = request.match_info.get("alias", "")
     return f"{_container_ref(request)}/{alias}" if alias else _container_ref(request)
 
@@ -207,7 +207,7 @@ def _container_config(wanted: ContainerCreateRequest) -> ContainerConfig:
 
 
 def _check_platform(text: str) -> None:
-    """Raises NotFound, as for an image that is not there for that platform."""
+    """Raise NotFound, as for a missing image, if the platform is not this node's."""
     if not text:
         return
     system, _, machine = text.partition("/")

@@ -1,4 +1,4 @@
-"""What the dashboard's page needs beside the Engine API: who uses it, and what a compose file's text would deploy."""
+"""Serves the dashboard's own endpoints: the current user, and the deployment that a compose file's text would produce."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from worker.node.node import Engine
 
 
 class ComposeTextRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """A compose file as somebody types it; `name` is the stack's."""
+    """Holds a compose file entered in the dashboard. `name` is the stack name."""
 
     name: str
     text: str

@@ -1,4 +1,4 @@
-"""GET /system/df: what images, containers, volumes and the build cache take on the disk, and what of it removing the unused would free."""
+"""Serves GET /system/df: the total and reclaimable disk usage of images, containers, volumes and the build cache."""
 
 from __future__ import annotations
 
@@ -21,8 +21,11 @@ def routes(engine: Engine) -> list[web.RouteDef]:
 
 
 async def _disk_usage(engine: Engine, request: web.Request) -> web.Response:
-    """With `verbose` the lists are in the totals. Clients that do not know it find them beside, whatever their version: docker-py
-    speaks the newest."""
+    """Report disk usage. With `verbose`, the item lists are nested in the totals.
+
+    Otherwise they are top-level fields in every API version, because docker-py requests the newest version but expects the old
+    layout.
+    """
     asked = set(request.query.getall("type", [])) or set(_OBJECT_TYPES)
     if unknown := asked - set(_OBJECT_TYPES):
         raise InvalidArgument(f"unknown object type: {', '.join(sorted(unknown))}")
@@ -57,12 +60,12 @@ def _container_usage(rows: Sequence[Row]) -> dict[str, Any]:
 
 
 def _volume_usage(rows: Sequence[Row]) -> dict[str, Any]:
-    """One that is mounted from elsewhere has no size here."""
+    """Summarize volumes. Those mounted from remote storage count as zero bytes."""
     return _summarize(rows, lambda row: max(row["UsageData"]["Size"], 0), lambda row: row["UsageData"]["RefCount"] > 0)
 
 
 def _build_cache_usage(rows: Sequence[Row]) -> dict[str, Any]:
-    """What images have too counts as theirs."""
+    """Summarize the build cache. Data shared with images is counted as image usage."""
     return _summarize(rows, lambda row: 0 if row["Shared"] else row["Size"], lambda row: row["InUse"])
 
 

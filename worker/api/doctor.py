@@ -1,4 +1,4 @@
-"""`POST /shoal/v1/doctor`: how the network of every node of the cluster differs from what it should be, asked on any of them."""
+"""Serves `POST /shoal/v1/doctor`, which compares every node's network with its desired state, from any node."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from worker.membership.manager import ManagerApi
 from worker.node import host
 from worker.node.node import Engine
 
-CLUSTER_CHECK_TIMEOUT = 70.0  # seconds: a node that hangs is given up by the managers after 60
+CLUSTER_CHECK_TIMEOUT = 70.0  # seconds; the managers time out a hung node after 60
 
 
 def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
@@ -37,7 +37,7 @@ async def _diagnose_cluster(engine: Engine, manager: ManagerApi, request: web.Re
 
 
 async def _diagnose_local_node(engine: Engine, wish: DiagnosisRequest, error: ShoalError) -> Diagnosis:
-    """This node only, where no manager answers for the others, or they are not this node's to repair."""
+    """Diagnose only this node, for when no manager responds or it is not allowed to repair the others."""
     reason = error.message if isinstance(error, Forbidden) else f"no manager answers: {error.message}"
     names, differences = await engine.networks.diagnose(wish.networks, repair=wish.repair)
     if wish.networks and not names:

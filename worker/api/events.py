@@ -1,4 +1,4 @@
-"""GET /events: the engine's events and, brought in from the manager, the cluster's."""
+"""Serves GET /events: the engine's events, merged with the cluster events from the manager."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ from worker.api.versions.serving import adapt_response
 from worker.membership.manager import ManagerApi
 from worker.node.events import EngineEvent, EventBus
 
-_RECONNECT_DELAY = 0.05  # seconds between tries to hear a manager's events
-_MANAGER_POLL_INTERVAL = 1.0  # the same on a node without a manager
+_RECONNECT_DELAY = 0.05  # seconds before reconnecting to the manager
+_MANAGER_POLL_INTERVAL = 1.0  # seconds between checks on a node without a manager
 _JSON_LINES_TYPES, _JSON_SEQ_TYPE = ("application/jsonl", "application/x-ndjson"), "application/json-seq"
 _OBJECT_TYPES = ("config", "container", "daemon", "network", "node", "plugin", "secret", "service", "volume")
 _FILTERS = (*_OBJECT_TYPES, "event", "image", "label", "scope", "type")
 
 
 class EventEndpoints:
-    """`listeners`: how many clients listen now."""
+    """Streams events. `listeners` is the number of connected clients."""
 
     def __init__(self, bus: EventBus) -> None:
         self._bus = bus
@@ -68,7 +68,7 @@ class EventEndpoints:
 
 
 def _content_type(request: web.Request) -> str:
-    """Which way of writing many JSON values the client asks for; application/json where it names none of them."""
+    """Return the JSON stream format from the Accept header, defaulting to application/json."""
     asked = [part.partition(";")[0].strip().lower() for part in request.headers.get("Accept", "").split(",")]
     return next((kind for kind in asked if kind in (*_JSON_LINES_TYPES, _JSON_SEQ_TYPE)), "application/json")
 
@@ -87,7 +87,7 @@ async def _encode_events(
 
 
 def _with_legacy_fields(event: EngineEvent) -> dict[str, Any]:
-    """With those that older clients read."""
+    """Return the event as JSON, including the legacy fields that older clients read."""
     fields: dict[str, Any] = msgspec.to_builtins(event)
     if event.type in ("container", "image"):
         fields |= {"status": event.action, "id": event.actor.id}
@@ -97,7 +97,7 @@ def _with_legacy_fields(event: EngineEvent) -> dict[str, Any]:
 
 
 def event_matches(event: EngineEvent, filters: Filters) -> bool:
-    """Whether the event passes all filters; one that names an object passes events of that object only."""
+    """Return whether the event matches all filters. An object filter matches only events of that object."""
     return (
         filters.matches_exact("type", event.type)
         and filters.matches_exact("scope", event.scope)
@@ -123,7 +123,7 @@ def _matches_image(event: EngineEvent, filters: Filters) -> bool:
 
 
 async def relay_cluster_events(bus: EventBus, manager: ManagerApi) -> None:
-    """Bring the cluster's events (services, nodes, secrets, …) into this engine's stream; runs until cancelled."""
+    """Republish the cluster's events (services, nodes, secrets, …) on the engine's bus until canceled."""
     while True:
         wanted = manager.has_local_manager
         with suppress(aiohttp.ClientError, OSError):

@@ -1,6 +1,7 @@
-"""Requests that come by HTTP/2, for a server that speaks HTTP/1: each stream is a connection of its own to it.
+"""Bridges HTTP/2 requests to the HTTP/1 server by presenting each stream as a separate connection.
 
-The request is of HTTP/1.0, whose answers end with the connection: their bytes are the stream's.
+Requests are sent as HTTP/1.0, so the response body is unframed, ends at connection close and can be copied directly to the
+stream.
 """
 
 from __future__ import annotations
@@ -13,12 +14,12 @@ from typing import Any
 from worker.buildkit.http2 import Http2Stream, StreamLost
 
 _END_OF_HEADERS = b"\r\n\r\n"
-_WRITE_BUFFER_LIMIT = 1 << 18  # bytes of an answer that may wait for the client
-_HOP_BY_HOP_HEADERS = frozenset({"connection", "keep-alive", "transfer-encoding", "upgrade"})  # HTTP/2 has none
+_WRITE_BUFFER_LIMIT = 1 << 18  # response bytes buffered before the server is paused
+_HOP_BY_HOP_HEADERS = frozenset({"connection", "keep-alive", "transfer-encoding", "upgrade"})  # not valid in HTTP/2
 
 
 class Http2Bridge:
-    """Serves a connection's streams. `server` makes the protocol of one that is new; `connection` tells who the client is."""
+    """Serves the streams of one connection. `server` creates an HTTP/1 protocol instance, and `connection` identifies the client."""
 
     def __init__(self, server: Callable[[], asyncio.Protocol], connection: asyncio.BaseTransport) -> None:
         self._protocol_factory = server
@@ -37,10 +38,10 @@ class Http2Bridge:
 
 
 async def _relay_request(stream: Http2Stream, transport: _StreamTransport) -> None:
-    """Hand the request over as it arrives."""
+    """Feed the request to the server as it arrives."""
     in_pieces = not stream.peer_ended and "content-length" not in stream.headers
     transport.feed(_encode_request_head(stream.headers, in_pieces=in_pieces))
-    with suppress(StreamLost):  # which ends who waits for the answer, too
+    with suppress(StreamLost):  # the response side fails too
         while data := await stream.read():
             await transport.wait_until_reading()
             transport.feed(b"%x\r\n%b\r\n" % (len(data), data) if in_pieces else data)
@@ -59,7 +60,7 @@ def _encode_request_head(headers: Mapping[str, str], *, in_pieces: bool) -> byte
 
 
 async def _relay_response(stream: Http2Stream, transport: _StreamTransport) -> None:
-    """Hand the answer on until the server closes the connection; one that it cuts is cut here, too."""
+    """Relay the response until the server closes the connection. If it aborts, the stream is not ended cleanly either."""
     data = b""
     while _END_OF_HEADERS not in data:
         if not (more := await transport.read_output()):
@@ -79,7 +80,7 @@ async def _relay_response(stream: Http2Stream, transport: _StreamTransport) -> N
 
 
 class _StreamTransport(asyncio.Transport):
-    """What the server has of a connection."""
+    """Acts as the HTTP/1 server's connection for one stream."""
 
     def __init__(self, server: asyncio.Protocol, stream: Http2Stream, connection: asyncio.BaseTransport) -> None:
         super().__init__()
@@ -98,7 +99,7 @@ class _StreamTransport(asyncio.Transport):
         self._protocol.connection_made(self)
 
     def disconnect(self) -> None:
-        """The server goes on with what it does, as for a client that went away."""
+        """Report the connection as lost. The handler keeps running, as when a client disconnects."""
         self._closing = True
         self._protocol.connection_lost(None)
 
@@ -108,11 +109,11 @@ class _StreamTransport(asyncio.Transport):
             self._protocol.data_received(data)
 
     async def wait_until_reading(self) -> None:
-        """Wait until the server takes more."""
+        """Wait until the server accepts more input."""
         await self._reading.wait()
 
     async def read_output(self) -> bytes:
-        """What the server has written; b"" at the end."""
+        """Return the server's pending output, or b"" at EOF."""
         while not self._output and not (self._closing or self._eof_written):
             self._output_ready.clear()
             await self._output_ready.wait()
@@ -135,7 +136,7 @@ class _StreamTransport(asyncio.Transport):
         return True
 
     def write_eof(self) -> None:
-        """Nothing more comes; the client's input is read on."""
+        """Finish the output. The client's input is still read."""
         self._eof_written = True
         self._output_ready.set()
 

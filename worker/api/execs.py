@@ -1,4 +1,4 @@
-"""Endpoints of execs: create, start (hijacked or detached), resize, inspect."""
+"""Serves the exec endpoints: create, start (attached or detached), resize and inspect."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from worker.node.node import Engine
 
 
 class _ExecStartRequest(EngineSpec, frozen=True, kw_only=True):
-    """The body of POST /exec/{id}/start."""
+    """Represents the body of POST /exec/{id}/start."""
 
     detach: bool = False
     tty: bool = False
@@ -56,7 +56,7 @@ class _ExecEndpoints:
         return json_response({"Id": self.execs.create(container, wish).id}, 201)
 
     async def start(self, request: web.Request) -> web.StreamResponse:
-        """The request says how the streams come back, framed or raw, whatever the exec was created with."""
+        """Start an exec. This request's `Tty` selects raw or multiplexed output, regardless of how the exec was created."""
         options = await read_json(request, _ExecStartRequest)
         found = self.execs.get_startable(request.match_info["id"])
         if options.detach:
@@ -70,13 +70,13 @@ class _ExecEndpoints:
         return client
 
     async def start_websocket(self, request: web.Request) -> web.StreamResponse:
-        """For browsers, which can only open web sockets: its messages are the terminal's bytes."""
+        """Start an exec over a WebSocket, for browsers. Messages carry the raw terminal bytes."""
         found = self.execs.get_startable(request.match_info["id"])
         client = WebSocketClient(takes_input=found.wish.attach_stdin)
         await client.socket.prepare(request)
         try:
             with contextlib.suppress(ConnectionError):
-                # Reading is how its going away is seen; who wants to leave closes the page, and needs no keys for that.
+                # Always read, to detect a disconnect. No detach keys are needed: the user closes the page.
                 wishes = AttachOptions(False, stdin=True, outputs=_output_streams(found.wish))
                 await self._serve(client, found, _ExecStartRequest(tty=True), wishes)
         finally:
@@ -95,7 +95,7 @@ class _ExecEndpoints:
         try:
             self.execs.claim(found)
             streams = await self.execs.start(found, options.console_size)
-        except ShoalError as error:  # the answer's head is out: the reason goes down the stream, as from Docker
+        except ShoalError as error:  # headers are already sent, so use the stream, as Docker does
             text = f"{error.message}\r\n".encode()
             await (client.send(text) if options.tty else client.send_frame(2, text))
             return
@@ -104,7 +104,7 @@ class _ExecEndpoints:
         if ending is AttachOutcome.DETACHED:
             self.execs.publish_detach(found)
         elif ending is AttachOutcome.ENDED:
-            await found.over.wait()  # a client asks for the exit code as soon as its connection ends
+            await found.over.wait()  # clients query the exit code right after the connection closes
 
     async def resize(self, request: web.Request) -> web.StreamResponse:
         height, width = parse_console_size(request)
@@ -117,7 +117,7 @@ class _ExecEndpoints:
         return json_response(found.inspect())
 
     def _check_container(self, found: ExecInstance) -> None:
-        """An exec goes with its container."""
+        """Raise NotFound if the exec's container has been removed."""
         try:
             self.engine.containers.get(found.container.id)
         except NotFound:
@@ -135,7 +135,7 @@ def _attach_options(wish: ExecRequest, options: _ExecStartRequest) -> AttachOpti
 
 
 def _output_streams(wish: ExecRequest) -> set[int]:
-    """Streams that the client gets; with a terminal both come as one."""
+    """Return the streams to send to the client. A terminal merges both into stdout."""
     if wish.tty:
         return {1}
     return {stream for stream, wanted in ((1, wish.attach_stdout), (2, wish.attach_stderr)) if wanted}

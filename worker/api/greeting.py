@@ -1,4 +1,4 @@
-"""The first bytes of a connection tell its protocol: HTTP/1.1, or HTTP/2 at once, as BuildKit's own clients speak it (buildctl)."""
+"""Detects a connection's protocol from its first bytes: HTTP/1.1, or HTTP/2 with prior knowledge as used by buildctl."""
 
 from __future__ import annotations
 
@@ -15,8 +15,10 @@ _GRPC_UPGRADE_REQUEST = (
 
 
 class ProtocolSniffer(asyncio.Protocol):
-    """Stands before the HTTP server's protocol until something has come. HTTP/2 becomes a request for BuildKit's endpoint, so that whoever
-    speaks it is checked as everybody else."""
+    """Wraps the HTTP server's protocol until the first data arrives.
+
+    An HTTP/2 preface is turned into a POST /grpc request, so that it passes through the same access checks as any other.
+    """
 
     def __init__(self, server: web.RequestHandler) -> None:
         self._server = server
@@ -36,7 +38,7 @@ class ProtocolSniffer(asyncio.Protocol):
             return
         self.transport.set_protocol(self._server)
         if data.startswith(_HTTP2_PREFACE):
-            self.transport.pause_reading()  # until the endpoint takes the connection over
+            self.transport.pause_reading()  # until the handler takes over the connection
             self._server.data_received(_GRPC_UPGRADE_REQUEST)
             self._server._message_tail = data
         else:

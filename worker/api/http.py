@@ -1,7 +1,4 @@
-"""What the Engine API adds to common.http: streams of containers, and taking connections over.
-
-An endpoint module has `routes(engine) -> list[RouteDef]`.
-"""
+"""Provides the HTTP helpers specific to the Engine API: container stream formats and connection hijacking."""
 
 from __future__ import annotations
 
@@ -17,31 +14,30 @@ from worker.api.versions.asked import MAX_API_VERSION, request_version
 
 RAW_STREAM_TYPE = "application/vnd.docker.raw-stream"
 MULTIPLEXED_STREAM_TYPE = "application/vnd.docker.multiplexed-stream"
-SKIP_AUDIT_KEY: web.RequestKey[bool] = web.RequestKey(
-    "wrapper", bool
-)  # of requests that only brought others, which speak for themselves
-UPGRADE_PRIOR_KNOWLEDGE = "h2"  # the header Upgrade of a connection that speaks HTTP/2 already
-_CLOSE_TIMEOUT = 10  # seconds that a client may take to close its side
-_HEADER_READ_TIMEOUT = 0.05  # seconds that a client may take to fetch an answer's head
-_HEADER_POLL_INTERVAL = 0.0003  # seconds between looks whether it has
+# marks a request that only carried others, which are audited separately
+SKIP_AUDIT_KEY: web.RequestKey[bool] = web.RequestKey("wrapper", bool)
+UPGRADE_PRIOR_KNOWLEDGE = "h2"  # Upgrade value for a connection that already uses HTTP/2
+_CLOSE_TIMEOUT = 10  # seconds for the client to close its side
+_HEADER_READ_TIMEOUT = 0.05  # seconds for the client to read the response headers
+_HEADER_POLL_INTERVAL = 0.0003  # seconds between checks of the send queue
 
 
 def route_name(request: web.Request) -> str:
-    """The method and the path of the route that serves a request, without the API's version; "" for the path where there is none."""
+    """Return "METHOD /route/pattern" without the API version. The pattern is empty if no route matched."""
     resource = request.match_info.route.resource
     return f"{request.method} {resource.canonical if resource is not None else ''}"
 
 
 def stream_content_type(request: web.Request, *, multiplexed: bool) -> str:
-    """The content type of a container's output; clients before 1.42 know one name only."""
+    """Return the content type of container output. Clients older than API 1.42 know only the raw type."""
     return MULTIPLEXED_STREAM_TYPE if multiplexed and request_version(request) >= (1, 42) else RAW_STREAM_TYPE
 
 
 class HijackedConnection(web.StreamResponse):
-    """A connection that left HTTP: bytes both ways, as `docker attach` and `docker exec` use it.
+    """Wraps a connection that was upgraded to a raw bidirectional stream, as for `docker attach` and `docker exec`.
 
-    The handler returns it when it is done. `read()` gives the client's bytes (b"" at its end of input: a half-closed connection
-    still takes our output), `send()` waits while the client is slow and raises ConnectionError when it is gone.
+    The handler returns it when done. `read()` returns b"" at the client's EOF, after which output can still be sent. `send()`
+    waits for a slow client and raises ConnectionError if it has disconnected.
     """
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -50,13 +46,13 @@ class HijackedConnection(web.StreamResponse):
         self._writer = writer
 
     async def prepare(self, request: web.BaseRequest) -> None:
-        """Nothing: the answer's head went out when the connection was taken over."""
+        """Do nothing: the headers were sent when the connection was hijacked."""
 
     async def write_eof(self, data: bytes = b"") -> None:
-        """Flush and close, once the handler has returned.
+        """Flush and close the connection after the handler returns.
 
-        What the client still sends is read until it has fetched the end: closed before, the connection would be reset, and what is
-        on its way be lost.
+        Input is drained until the client closes its side. Closing with unread input would reset the connection and lose output in
+        flight.
         """
         try:
             with contextlib.suppress(OSError):
@@ -69,7 +65,7 @@ class HijackedConnection(web.StreamResponse):
                 await self._writer.wait_closed()
 
     async def _discard_input(self) -> None:
-        """Read until the client closes its side, or sends nothing for a while."""
+        """Read until the client closes its side or stays silent for `_CLOSE_TIMEOUT`."""
         with contextlib.suppress(TimeoutError):
             while True:
                 async with asyncio.timeout(_CLOSE_TIMEOUT):
@@ -87,14 +83,14 @@ class HijackedConnection(web.StreamResponse):
         await self._writer.drain()
 
     async def send_frame(self, stream: int, data: bytes) -> None:
-        """Docker's multiplexed frame: stream, three zero bytes, length, data."""
+        """Send one frame of Docker's multiplexed format: stream id, three zero bytes, length and data."""
         await self.send(bytes((stream, 0, 0, 0)) + len(data).to_bytes(4, "big") + data)
 
     def is_closing(self) -> bool:
         return self._writer.is_closing()
 
     async def wait_until_headers_read(self) -> None:
-        """Wait a moment until the client has fetched the head: docker-py loses what it receives together with it."""
+        """Wait briefly until the client has read the headers, because docker-py loses data that arrives together with them."""
         connection = self._writer.get_extra_info("socket")
         deadline = asyncio.get_running_loop().time() + _HEADER_READ_TIMEOUT
         unread = bytearray(4)
@@ -102,23 +98,23 @@ class HijackedConnection(web.StreamResponse):
             try:
                 fcntl.ioctl(connection.fileno(), termios.TIOCOUTQ, unread)
             except OSError:
-                return  # it is gone, which whoever writes next is told
+                return  # disconnected; the next write reports it
             if not any(unread):
                 return
             await asyncio.sleep(_HEADER_POLL_INTERVAL)
 
 
 async def hijack(request: web.Request, content_type: str) -> HijackedConnection:
-    """Answer 101 UPGRADED (200 to clients that did not ask for it) and take the connection over; read the body before."""
+    """Respond with 101 UPGRADED (200 if no upgrade was requested) and take over the connection. Read the request body first."""
     client = take_over_connection(request)
     await client.send(_upgrade_response(request, content_type))
-    if route_name(request) != "POST /grpc":  # there the client speaks first, by when it has the head
+    if route_name(request) != "POST /grpc":  # gRPC clients write first, after reading the headers
         await client.wait_until_headers_read()
     return client
 
 
 class _HijackedProtocol(asyncio.StreamReaderProtocol):
-    """Tells the HTTP server of the connection's end: it counts those that are open."""
+    """Notifies the HTTP server when a hijacked connection closes, because it counts open connections."""
 
     def __init__(self, reader: asyncio.StreamReader, server: web.RequestHandler) -> None:
         super().__init__(reader)
@@ -130,12 +126,12 @@ class _HijackedProtocol(asyncio.StreamReaderProtocol):
 
 
 def take_over_connection(request: web.Request) -> HijackedConnection:
-    """The connection as it is, for who writes the answer's head too; read the body before. Raises ConnectionResetError."""
+    """Take over the connection without sending a response. Read the request body first. Raises ConnectionResetError."""
     protocol, transport = request.protocol, request.transport
     if transport is None:
         raise ConnectionResetError("the client is gone")
     assert isinstance(transport, asyncio.Transport)
-    # What the client sent behind its request; aiohttp offers no other way to it (greeting.py puts it there).
+    # Bytes received after the request, which aiohttp has no public API for. worker/api/greeting.py also puts data here.
     early = protocol._message_tail
     protocol._message_tail = b""
     protocol.close()
@@ -152,7 +148,7 @@ def take_over_connection(request: web.Request) -> HijackedConnection:
 
 
 def _upgrade_response(request: web.Request, content_type: str) -> bytes:
-    """As from Docker, the header Upgrade alone decides: proxies take it out, and leave "Connection: Upgrade"."""
+    """Build the response headers. As in Docker, only the Upgrade header counts: proxies may strip it but leave "Connection: Upgrade"."""
     if upgrade := request.headers.get("Upgrade"):
         lines = ["HTTP/1.1 101 UPGRADED", f"Content-Type: {content_type}", "Connection: Upgrade", f"Upgrade: {upgrade}"]
     else:
@@ -162,7 +158,9 @@ def _upgrade_response(request: web.Request, content_type: str) -> bytes:
 
 
 def _allow_tls_half_close(transport: asyncio.Transport) -> None:
-    """Keep our side open when the client ends its input, as clients without any do at once. asyncio does so by itself but over TLS."""
+    """Keep a TLS connection open after the client's EOF, which clients without input send immediately. asyncio does this only
+    without TLS.
+    """
     tls = getattr(transport, "_ssl_protocol", None)
     if tls is None:
         return
@@ -176,18 +174,18 @@ def _allow_tls_half_close(transport: asyncio.Transport) -> None:
 
 
 async def _send_eof(writer: asyncio.StreamWriter) -> None:
-    """Tell the client that nothing more comes, and go on reading. asyncio cannot do so over TLS."""
+    """Send EOF to the client but keep reading. asyncio does not support this over TLS."""
     tls = getattr(writer.transport, "_ssl_protocol", None)
     if writer.is_closing():
         return
     if tls is None:
         writer.write_eof()
         return
-    writer.transport.set_write_buffer_limits(high=1)  # with 0 an empty buffer would be full
+    writer.transport.set_write_buffer_limits(high=1)  # with 0, an empty buffer would count as full
     await writer.drain()
     while tls._incoming.pending and not writer.is_closing():  # noqa: ASYNC110 - OpenSSL would take input for an attack: others read it
         await asyncio.sleep(0)
     if not writer.is_closing():
-        with contextlib.suppress(ssl.SSLError):  # it wants to read the client's answer
+        with contextlib.suppress(ssl.SSLError):  # it tries to read the client's close_notify
             tls._sslobj.unwrap()
         tls._process_outgoing()

@@ -1,4 +1,4 @@
-"""Endpoints of images: /images…; those that ask registries are registries.py's."""
+"""Serves the /images endpoints. Those that contact a registry are in worker/api/registries.py."""
 
 from __future__ import annotations
 
@@ -71,13 +71,13 @@ class _ImageEndpoints:
         return http.json_response(views.inspect(stored) | (views.manifest_fields(stored) if whole else {}))
 
     def _find_image(self, request: web.Request, platforms_in: str = "platform") -> StoredImage:
-        """Raises NotFound also where it is for another platform than the one asked for."""
+        """Return the requested image. Raises NotFound if it is missing or does not match the requested platform."""
         stored = self._images.find(request.match_info["name"])
         check_platform(request.match_info["name"], stored, requested_platforms(request, platforms_in))
         return stored
 
     async def attestations(self, request: web.Request) -> web.Response:
-        """The store keeps images alone: none of them has a statement attached."""
+        """Return an empty list, because the store does not keep attestations."""
         self._find_image(request)
         return http.json_response([])
 
@@ -103,7 +103,7 @@ class _ImageEndpoints:
         return http.json_response(outcome.items)
 
     async def prune(self, request: web.Request) -> web.Response:
-        """Dangling images; with dangling=false all that no container uses."""
+        """Remove dangling images, or with dangling=false, all images that no container uses."""
         filters = Filters.parse(request.query.get("filters"), PRUNE_FILTERS)
         every = filters.flag("dangling", True) is False
         wanted = Filters({name: filters.values(name) for name in ("label", "label!", "until")})
@@ -117,23 +117,23 @@ class _ImageEndpoints:
         return http.json_response({"ImagesDeleted": outcome.items or None, "SpaceReclaimed": outcome.space})
 
     def _references_in_use(self) -> Iterator[Reference]:
-        """What containers were created by, as far as it is a name."""
+        """Yield the image references that existing containers were created from."""
         for container in self._engine.containers.list():
             with suppress(InvalidArgument):
                 yield parse_reference(container.record.image).with_default_tag()
 
 
 class _TransferEndpoints:
-    """Images as streams: load, save, import."""
+    """Serves the endpoints that stream images: load, save and import."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._images = engine.images
 
     async def load(self, request: web.Request) -> web.StreamResponse:
-        """Progress as JSON lines; also what fails is a line.
+        """Load an archive and respond with JSON lines, including one for any error.
 
-        As Docker's, the answer comes when the images are there: some clients read the head alone, and then use them.
+        As in Docker, the response is sent only after loading, because some clients read just the headers and then use the images.
         """
         asked = requested_platforms(request)
         lines = self._load(
@@ -143,7 +143,7 @@ class _TransferEndpoints:
         )
         async with aclosing(lines):
             told = [text async for text in with_error_line(b"", lines)]
-        answer = web.StreamResponse(headers={"Content-Type": "application/json"})  # docker-py wants chunks
+        answer = web.StreamResponse(headers={"Content-Type": "application/json"})  # docker-py requires chunked encoding
         await answer.prepare(request)
         await answer.write_eof(b"".join(told))
         return answer
@@ -195,7 +195,7 @@ class _TransferEndpoints:
             return await http.stream_response(request, chunks, "application/x-tar", whole=True)
 
     def _select(self, selection: SaveSelection, text: str) -> None:
-        """An id is saved without names, a full name with that name, a repository's bare name with all of its tags."""
+        """Add images to the selection: an id without names, a full reference with that name, or a bare repository with all its tags."""
         catalog = self._images.components.catalog
         if tags := catalog.repository_tags(text):
             for tag in tags:
@@ -207,7 +207,7 @@ class _TransferEndpoints:
 
 
 def _parse_new_reference(repository: str, tag: str) -> Reference | None:
-    """None where no name was given. Raises InvalidArgument on a bad one or a digest."""
+    """Parse a new image name, or return None if none was given. Raises InvalidArgument if it is invalid or a digest."""
     if not repository:
         return None
     reference = parse_reference(repository)
@@ -226,7 +226,7 @@ def _import_platform(request: web.Request) -> tuple[str, str, str] | None:
 
 
 async def _download(url: str) -> AsyncIterator[bytes]:
-    """The body behind an http(s) address, http where it does not say which. Raises InvalidArgument, NotFound."""
+    """Stream the body at a URL, which defaults to the http scheme. Raises InvalidArgument and NotFound."""
     if "://" not in url:
         url = f"http://{url}"
     if not url.startswith(("http://", "https://")):

@@ -1,4 +1,4 @@
-"""GET /containers/{id}/logs."""
+"""Serves GET /containers/{id}/logs."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ _NANOS_PER_SECOND = 1_000_000_000
 
 
 class LogsNotReadable(Unsupported):
-    """The container's log driver keeps nothing."""
+    """The container's log driver does not support reading."""
 
     status = 501
 
 
 @dataclass(frozen=True)
 class _LogFormat:
-    """How lines are written."""
+    """Selects and encodes log lines for the response."""
 
     multiplexed: bool
     streams: frozenset[int]
@@ -92,18 +92,18 @@ def _parse_tail(request: web.Request) -> int:
 
 
 def _parse_time(request: web.Request, name: str) -> int | None:
-    """None where absent or 0. Raises InvalidArgument."""
+    """Parse a time parameter to nanoseconds, or return None if it is absent or 0. Raises InvalidArgument."""
     return parse_timestamp_ns(request.query.get(name) or "0") or None
 
 
 def format_log_timestamp(nanos: int) -> bytes:
-    """RFC 3339 in UTC with nine digits of a second."""
+    """Format a time as RFC 3339 in UTC with nanosecond precision."""
     seconds, rest = divmod(nanos, _NANOS_PER_SECOND)
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds)).encode() + b".%09dZ" % rest
 
 
 def _format_details(container: Container) -> bytes:
-    """What the log options choose of the container, and its tag: "a=1,b=2 "."""
+    """Format the attributes that the log options select, plus the tag, as "a=1,b=2 "."""
     found = log_attributes(container) | ({"tag": text} if (text := log_tag(container)) else {})
     pairs = (f"{quote_plus(name)}={quote_plus(value)}" for name, value in sorted(found.items()))
     return ",".join(pairs).encode() + b" "

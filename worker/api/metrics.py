@@ -1,6 +1,6 @@
-"""`GET /metrics`: this node's numbers for Prometheus, with those of its manager where it has one.
+"""Serves `GET /metrics`: this node's Prometheus metrics, including its manager's if it has one.
 
-On the UNIX socket and, by a client's certificate, over TCP, as everything of this API.
+Like the rest of the API, it is available on the UNIX socket and, with client authentication, over TCP.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from worker.node.node import Engine
 from worker.session.measures import SessionMetrics
 
 MANAGER_METRICS_PATH = "/shoal/v1/metrics"
-# Told also where there are none: no alert would fire at what is missing.
+# Always reported, even at zero, because alerts do not fire on missing series.
 DEFAULT_STATE_COUNTS = {"running": 0, "paused": 0, "exited": 0}
-MANAGER_SCRAPE_TIMEOUT = 5.0  # seconds that the manager may take: a scrape is not to wait for one that hangs
+MANAGER_SCRAPE_TIMEOUT = 5.0  # seconds; a hung manager must not block the scrape
 
 ExtraMetrics = Callable[[], bytes]
 
@@ -43,7 +43,7 @@ class MetricsEndpoint:
         measures: SessionMetrics,
         more: ExtraMetrics = _no_extra_metrics,
     ) -> None:
-        """`more`: pages of other parts of the daemon."""
+        """Initialize the endpoint. `more` returns the metrics of other daemon components."""
         self._engine = engine
         self._manager = manager
         self._membership = membership
@@ -104,7 +104,7 @@ class MetricsEndpoint:
         page.gauge("disk_free_bytes", "What is free of it", disk.f_bavail * disk.f_frsize)
 
     def _add_certificate_metrics(self, page: MetricsPage) -> None:
-        """Those that this node lives by."""
+        """Add the validity periods of this node's own certificates."""
         found = collect_node_certificates(self._membership.identity, self._server_certificate)
         begin = {name: one.not_before for name, one in found.items()}
         end = {name: one.not_after for name, one in found.items()}

@@ -1,6 +1,6 @@
-"""The network endpoints: this node's networks, and the cluster's, which the manager tells and changes.
+"""Serves the network endpoints, for both this node's local networks and the cluster networks that the manager owns.
 
-What happens to containers on connect and disconnect is worker/engine's, so that stopped containers change too.
+Connect and disconnect are delegated to worker/engine, so that they also apply to stopped containers.
 """
 
 from __future__ import annotations
@@ -66,9 +66,7 @@ async def _list(engine: Engine, manager: ManagerApi, request: web.Request) -> we
     own = () if _is_confined() else engine.networks.list()
     found = [network for network in own if network.scope == "local" and matches_network_filters(network, filters)]
     cluster = await manager.get("/networks", None, **({"filters": text} if text else {}))
-    if (
-        cluster is None and not _is_confined()
-    ):  # no manager here: as Docker's workers, show those that containers are on
+    if cluster is None and not _is_confined():  # no manager: like a Docker worker, list those with local containers
         found += [
             network
             for network in engine.networks.list()
@@ -99,7 +97,7 @@ def _is_confined() -> bool:
 
 
 def _check_local_network_allowed(name: str) -> None:
-    """Raises Forbidden where the asker has no networks of a node."""
+    """Raise Forbidden if the caller is not allowed to create node-local networks."""
     if _is_confined():
         raise Forbidden(
             f"network {name} would be this node's own, which is not for the role {DEPLOY}: use the driver overlay"
@@ -107,12 +105,12 @@ def _check_local_network_allowed(name: str) -> None:
 
 
 def _is_used_cluster_network(network: NetworkInspect) -> bool:
-    """One of the cluster's, with containers here."""
+    """Return whether this is a cluster network with containers on this node."""
     return network.scope == "swarm" and bool(network.containers)
 
 
 def _inspect_used_cluster_network(engine: Engine, reference: str) -> NetworkInspect:
-    """A network of the cluster as a node knows it without a manager. Raises NotFound where no container is on it."""
+    """Inspect a cluster network without a manager. Raises NotFound if no local container is attached to it."""
     found = engine.networks.inspect(reference)
     if _is_confined() or not _is_used_cluster_network(found):
         raise _not_found(reference)
@@ -124,7 +122,7 @@ def _not_found(reference: str) -> NotFound:
 
 
 def _find_local(engine: Engine, reference: str) -> NetworkInspect | None:
-    """The node's own network of that name or id; None also for one of the cluster that is known here."""
+    """Return the node-local network with this name or id, or None if it is missing or a cluster network."""
     try:
         found = engine.networks.inspect(reference)
     except NotFound:
@@ -133,13 +131,13 @@ def _find_local(engine: Engine, reference: str) -> NetworkInspect | None:
 
 
 def _with_containers(engine: Engine, cluster: dict[str, Any]) -> dict[str, Any]:
-    """A cluster's network with the containers that are on it here."""
+    """Add the locally attached containers to a cluster network."""
     known = next((network for network in engine.networks.list() if network.id == cluster["Id"]), None)
     return {**cluster, "Containers": known.containers} if known is not None else cluster
 
 
 async def _filter_visible_containers(engine: Engine, manager: ManagerApi, network: dict[str, Any]) -> dict[str, Any]:
-    """Of a network that all stacks share, only the asker's own containers."""
+    """Hide other users' containers on a network that stacks share."""
     services = await visible_service_ids(manager.get)
     own = {container.id for container in engine.containers.list() if container.labels.get(SERVICE_LABEL) in services}
     there = network.get("Containers") or {}
@@ -151,8 +149,8 @@ async def _create(engine: Engine, manager: ManagerApi, request: web.Request) -> 
     if wish.driver == "overlay" or wish.scope == "swarm":
         return await forward_to_manager(manager, request, "/networks/create")
     _check_local_network_allowed(wish.name)
-    wish = msgspec.structs.replace(wish, driver=wish.driver or "bridge")  # Go's clients send an empty one
-    if not wish.enable_ipv6 and request_version(request) < (1, 46):  # Docker's clients could not leave it out
+    wish = msgspec.structs.replace(wish, driver=wish.driver or "bridge")  # Go clients send an empty driver
+    if not wish.enable_ipv6 and request_version(request) < (1, 46):  # older Docker clients could not omit it
         wish = msgspec.structs.replace(wish, enable_ipv6=None)
     created = await engine.networks.create(wish)
     return json_response({"Id": created, "Warning": "; ".join(unknown_field_warnings(request))}, 201)
@@ -174,7 +172,7 @@ async def _connect(engine: Engine, manager: ManagerApi, request: web.Request) ->
 
 
 async def _attachable_network_name(engine: Engine, manager: ManagerApi, reference: str) -> str:
-    """The network's name. Raises NotFound, Forbidden (not attachable)."""
+    """Return the name of an attachable network. Raises NotFound, or Forbidden if it is not attachable."""
     if (local := _find_local(engine, reference)) is not None:
         return local.name
     found = await _find_network(engine, manager, reference)
@@ -184,7 +182,7 @@ async def _attachable_network_name(engine: Engine, manager: ManagerApi, referenc
 
 
 async def _find_network(engine: Engine, manager: ManagerApi, reference: str) -> NetworkLookupResponse:
-    """A network of the cluster, also on a node without a manager. Raises NotFound, Unavailable."""
+    """Look up a network locally or on any manager. Raises NotFound and Unavailable."""
     try:
         known = engine.networks.inspect(reference)
     except NotFound:
@@ -215,7 +213,7 @@ async def _prune(engine: Engine, manager: ManagerApi, request: web.Request) -> w
 
 
 async def _prune_cluster(manager: ManagerApi, filters: str) -> Sequence[str]:
-    """Names of the cluster's networks that went; none where no manager answers."""
+    """Prune cluster networks and return their names, or nothing if no manager responds."""
     try:
         told = await manager.call("POST", "/networks/prune", wait=False, **({"filters": filters} if filters else {}))
     except Unavailable:
@@ -224,7 +222,7 @@ async def _prune_cluster(manager: ManagerApi, filters: str) -> Sequence[str]:
 
 
 def _is_prunable(network: NetworkInspect, filters: Filters, wanted: set[str]) -> bool:
-    """Unused by any container, running or not."""
+    """Return whether a local network matches the filters and no container, running or stopped, uses it."""
     unused = network.scope == "local" and network.name not in BUILTIN_NETWORKS and not network.containers
     unused = unused and not {network.name, network.id} & wanted
     return unused and filters.matches_labels(network.labels) and _is_older_than(network, filters.values("until"))

@@ -1,8 +1,8 @@
-"""What the API's tcp:// hosts have for people who have not said yet who they are: the page of `shoald --dashboard`, the page's own tokens,
-tickets for what its browser opens without headers, and the way to the provider that knows them.
+"""Serves the unauthenticated endpoints on tcp:// hosts: the `shoald --dashboard` files, dashboard session tokens, OIDC sign-in,
+and tickets for browser requests that cannot carry headers.
 
-The page itself is nobody's secret: it is there before anybody has said who he is. All that it then asks for is checked as for any
-client, by the token that its user gives it.
+The dashboard's files are not secret, so they are served before sign-in. Its API requests are authenticated like any other
+client's, with the user's token.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ log = structlog.get_logger()
 
 
 class PublicEndpoints:
-    """`answer` is a middleware before those that ask who somebody is."""
+    """Serves the unauthenticated endpoints. Its middleware must run before authentication."""
 
     def __init__(self, users: UserAuthenticator, *, page: bool = True) -> None:
-        """`page`: whether the dashboard is served."""
+        """Initialize the endpoints. `page` enables the dashboard."""
         self._users = users
         self._handlers = {("GET", SIGN_IN_PATH): self._get_provider, ("POST", SIGN_IN_PATH): self._sign_in}
         self._files: Mapping[str, bytes] = {}

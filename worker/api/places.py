@@ -1,4 +1,4 @@
-"""The network's ControlPlane over the manager's API: places of users' containers on the cluster's networks."""
+"""Implements the network's `ControlPlane` over the manager API, to attach standalone containers to cluster networks."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from worker.network.base import LocalNodeInfo
 
 
 class AttachmentClient:
-    """For the containers of one node."""
+    """Requests and releases cluster network attachments for this node's containers."""
 
     def __init__(self, manager: ManagerApi, membership: Membership) -> None:
         self._manager = manager
@@ -26,7 +26,7 @@ class AttachmentClient:
     async def attach(
         self, container_id: str, network: str, addresses: Sequence[str], names: Sequence[str]
     ) -> AttachResponse:
-        """Waits a while for a manager that is starting; see ControlPlane."""
+        """Request an attachment, waiting briefly for a manager that is starting."""
         wish = AttachRequest(
             node_id=self._membership.node_id,
             container_id=container_id,
@@ -38,6 +38,6 @@ class AttachmentClient:
         return msgspec.json.decode(answer, type=AttachResponse)
 
     async def detach(self, container_id: str, network_id: str) -> None:
-        """Does not wait: a place that is not given back now is given back with the next session."""
+        """Release an attachment without waiting for a manager. If this fails, it is released in the next session."""
         gone = DetachRequest(node_id=self._membership.node_id, container_id=container_id, network_id=network_id)
         await self._manager.call_any("DELETE", places.ATTACHMENTS_PATH, gone, wait=False)

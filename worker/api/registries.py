@@ -1,4 +1,4 @@
-"""Endpoints that ask registries: pull, push, /distribution, search."""
+"""Serves the endpoints that contact registries: pull, push, search and /distribution."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from worker.node.node import Engine
 
 
 def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
-    """To be added before the images' own, whose names match almost everything."""
+    """Return the routes. Register them before the image routes, whose patterns match almost anything."""
     endpoints = _DistributionEndpoints(engine, manager)
     return [
         web.get("/images/search", endpoints.search),
@@ -39,7 +39,7 @@ class _DistributionEndpoints:
     manager: ManagerApi
 
     async def push(self, request: web.Request) -> web.StreamResponse:
-        """Without a tag all of the repository's are pushed."""
+        """Push one tag, or all tags of the repository if none is given."""
         from worker.distribution.credentials import credentials_from_headers
 
         reference = _parse_name_and_tag(request.match_info["name"], request.query.get("tag", ""))
@@ -48,7 +48,7 @@ class _DistributionEndpoints:
         return await stream_json_messages(request, self.engine.distribution.push(reference, credentials, platform))
 
     async def describe(self, request: web.Request) -> web.Response:
-        """Clients ask this for services: by their own account, and by the cluster's where this node has a manager."""
+        """Describe an image for a service, trying the client's credentials and then, on a manager, the cluster's."""
         from worker.distribution.credentials import AUTH_HEADER, credentials_from_headers, try_credentials
 
         reference = parse_reference(request.match_info["name"])
@@ -74,7 +74,7 @@ class _DistributionEndpoints:
 
 
 async def pull_image(engine: Engine, request: web.Request) -> web.StreamResponse:
-    """POST /images/create?fromImage=…: without any tag all of the repository's."""
+    """Serve POST /images/create?fromImage=…. Without a tag or digest, pull all tags of the repository."""
     from worker.distribution.credentials import credentials_from_headers
 
     reference = _parse_name_and_tag(request.query["fromImage"], request.query.get("tag", ""))
@@ -87,7 +87,7 @@ async def pull_image(engine: Engine, request: web.Request) -> web.StreamResponse
 
 
 def _parse_name_and_tag(name: str, tag: str) -> Reference:
-    """`tag` may be a digest, too."""
+    """Combine a name with `tag`, which may also be a digest."""
     reference = parse_reference(name)
     if not tag:
         return reference
@@ -97,7 +97,7 @@ def _parse_name_and_tag(name: str, tag: str) -> Reference:
 
 
 async def stream_json_messages(request: web.Request, told: AsyncGenerator[dict[str, Any], None]) -> web.StreamResponse:
-    """What fails before the first message is an HTTP error, later it is a message."""
+    """Stream messages as JSON lines. A failure before the first message is an HTTP error; later ones are error messages."""
     async with aclosing(told):
         async with http.while_connected(request):
             first = await anext(told, None)
@@ -118,7 +118,7 @@ def _error_detail(error: ShoalError) -> dict[str, Any]:
 async def with_error_line(
     first: bytes, rest: AsyncIterator[bytes], detail: Callable[[ShoalError], dict[str, Any]] = _error_detail
 ) -> AsyncGenerator[bytes, None]:
-    """The answer's head has been sent: an error can only be one more line, with its `detail`."""
+    """Yield `first` and then `rest`, turning an error into a final JSON line because the headers are already sent."""
     if first:
         yield first
     try:
@@ -130,12 +130,12 @@ async def with_error_line(
 
 
 def requested_platforms(request: web.Request, name: str = "platform") -> list[Platform]:
-    """A query's platforms, each in OCI's JSON. Raises InvalidArgument."""
+    """Parse the query parameter `name` as OCI platforms in JSON. Raises InvalidArgument."""
     return [parse_json(text, Platform) for text in request.query.getall(name, []) if text]
 
 
 def check_platform(name: str, stored: StoredImage, wanted: Sequence[Platform]) -> None:
-    """Raises NotFound where platforms are named, and the image of this name is for none of them: each here has one platform."""
+    """Raise NotFound if platforms were requested and the image matches none. Each stored image has a single platform."""
     if wanted and not matches_any_platform(stored.config, wanted):
         there, names = platform_of(stored.config), ", ".join(map(str, wanted))
         raise NotFound(

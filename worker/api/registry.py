@@ -1,4 +1,4 @@
-"""The cluster's registry on the Engine API's socket, for `shoal registry`: what is in it, what it takes, removing and collecting."""
+"""Serves the cluster registry's admin endpoints for `shoal registry`: usage, tags, deletion, garbage collection and configuration."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class _RegistryAdminEndpoints:
         return http.json_response(shown)
 
     async def remove(self, request: web.Request) -> web.Response:
-        """A tag, or a manifest with all its tags."""
+        """Delete a tag, or a manifest with all its tags."""
         repository, reference = request.query.get("repository", ""), request.query.get("reference", "")
         if not (repository and reference):
             raise InvalidArgument("the parameters 'repository' and 'reference' are needed: what to remove")

@@ -1,4 +1,4 @@
-"""The registry's way to the managers: this node's own, or another node's."""
+"""Connects the registry to a manager, on this node or another."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from common.identity.client import RequestTimeout
 from worker.membership.manager import ManagerApi
 from worker.membership.membership import Membership
 
-LEADER_WAIT_TIMEOUT = 6.0  # seconds in which a cluster that loses its leader has another one
+LEADER_WAIT_TIMEOUT = 6.0  # seconds; long enough for a leader election
 _RETRY_DELAY = 0.25  # seconds
 _REQUEST_TIMEOUTS = RequestTimeout(4, 1.5), RequestTimeout(15, 5)
 
@@ -26,12 +26,12 @@ class RetryingManagerClient:
         return self._membership.node_id
 
     async def call(self, path: str, body: msgspec.Struct) -> bytes:
-        """A new leader is waited for, so that no push breaks off: all that is asked here may be asked twice."""
+        """Call any manager, retrying through a leader election so that pushes do not fail. All registry calls are idempotent."""
         clock = asyncio.get_running_loop().time
         patience = clock() + LEADER_WAIT_TIMEOUT
         while True:
             try:
-                if not self._membership.managers():  # of a copy of another node nothing may be noted
+                if not self._membership.managers():  # a clone of another node must not record anything
                     raise Unavailable(self._membership.error or "no manager is known")
                 return await self._manager.call_any("POST", path, body, *_REQUEST_TIMEOUTS)
             except Unavailable:

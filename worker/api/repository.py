@@ -1,4 +1,4 @@
-"""`POST /shoal/v1/repository`: the compose project in a git repository, as this node's manager asks for it."""
+"""Serves `POST /shoal/v1/repository`, which loads the compose project in a Git repository for this node's manager."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Who a client is, and what it may do over TCP: everything, or what its role says.
+"""Authenticates API clients and enforces their roles over TCP.
 
-The UNIX socket and certificates of --tls-ca are root's; users of the cluster show a certificate of its own or a token.
+The UNIX socket and certificates signed by --tls-ca have full access. Cluster users present a certificate from the cluster CA or a
+token.
 """
 
 from __future__ import annotations
@@ -26,20 +27,20 @@ from worker.api.http import route_name
 from worker.api.tls import ApiTls
 from worker.membership.users import AuthenticatedUser, UserAuthenticator
 
-METRICS_OU = "shoal-metrics"  # the subject's organizational unit (OU) of who may read metrics only
+METRICS_OU = "shoal-metrics"  # certificate OU that may only read metrics
 _METRICS_PATH = re.compile(r"(/v[0-9.]+)?/metrics")
 _USER_OU = f"shoal-{USER_OU}"
 
 
 @web.middleware
 async def authenticate_local(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """For a UNIX socket alone."""
+    """Identify the caller by the UNIX socket's peer credentials."""
     caller.set_caller(await _local_caller(request))
     return await handler(request)
 
 
 class ApiAuthenticator:
-    """`check` is the middleware of an API that is served over TCP too."""
+    """Provides the authentication middleware for an API that is also served over TCP."""
 
     def __init__(self, users: UserAuthenticator, tls: ApiTls) -> None:
         self._users = users
@@ -47,7 +48,7 @@ class ApiAuthenticator:
 
     @web.middleware
     async def authenticate(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Raises Unauthorized, Forbidden, Unavailable."""
+        """Authenticate and authorize the request. Raises Unauthorized, Forbidden and Unavailable."""
         connection = request.get_extra_info("ssl_object")
         if connection is None:
             return await authenticate_local(request, handler)
@@ -72,14 +73,13 @@ class ApiAuthenticator:
             return await redact_response(await handler(request), asker)
 
     async def _authenticate_user(self, request: web.Request, connection: ssl.SSLObject) -> AuthenticatedUser | None:
-        """By what the client is a user; None for one of --tls-ca. Raises Unauthorized, Unavailable."""
+        """Return the cluster user's credential, or None for a certificate signed by --tls-ca. Raises Unauthorized and Unavailable."""
         if certificate := connection.getpeercert():
             units = _subject_values(certificate["subject"], "organizationalUnitName")  # type: ignore[arg-type]
             if _USER_OU in units:
                 return await self._users.authenticate_certificate(connection.getpeercert(binary_form=True) or b"")
-            if units.isdisjoint(ROLES_BY_OU) and self._tls.is_signed_by_tls_ca(
-                connection
-            ):  # the cluster's root may be of --tls-ca, too
+            # --tls-ca may include the cluster's root
+            if units.isdisjoint(ROLES_BY_OU) and self._tls.is_signed_by_tls_ca(connection):
                 return None
             raise Unauthorized(
                 "this certificate is of the cluster's authority, but no user's: `shoal user create` makes one"
@@ -103,7 +103,7 @@ _user_name_cache: dict[int, str] = {}
 
 
 def _look_up_user_name(user: int) -> str:
-    """Accounts may be on another machine: looking one up takes its time."""
+    """Look up and cache a user name. Blocking, since the user database may be remote."""
     try:
         _user_name_cache[user] = pwd.getpwuid(user).pw_name
     except KeyError:

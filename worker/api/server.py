@@ -1,7 +1,7 @@
-"""The Engine API's server: sockets, versions, errors. What an endpoint does is its own module's work.
+"""Runs the Engine API server: sockets, middleware and versioned routing. The endpoints have their own modules.
 
-Every route answers below "/" and below "/v" with a version, as Docker's does. Listens on UNIX sockets, and on TCP only with TLS
-for clients that show who they are.
+As in Docker, every route is served both at "/" and under a "/v<version>" prefix. The server listens on UNIX sockets, and on TCP
+only with TLS and client authentication.
 """
 
 from __future__ import annotations
@@ -40,8 +40,10 @@ def create_api_app(
     audit: AuditLog | None = None,
     page: Middleware | None = None,
 ) -> web.Application:
-    """The HTTP application with all routes, each under "/" and "/v{version}", for those whom `check` lets pass. `page`: the
-    dashboard's, for everybody."""
+    """Build the application, with each route under "/" and "/v{version}".
+
+    `check` is the authentication middleware. `page` runs before it and serves the unauthenticated dashboard endpoints.
+    """
     app = http.create_application()
     app.middlewares.insert(0, _close_if_unauthorized)
     if page is not None:
@@ -59,7 +61,7 @@ def create_api_app(
 
 @web.middleware
 async def _close_if_unauthorized(request: web.Request, handler: http.Handler) -> web.StreamResponse:
-    """Who has not shown who he is has no connection to keep."""
+    """Close a TLS connection after a 401, so that unauthenticated clients cannot keep it open."""
     answer = await handler(request)
     if answer.status == Unauthorized.status and request.secure:
         answer.force_close()
@@ -70,7 +72,7 @@ async def _add_headers(_: web.Request, response: web.StreamResponse) -> None:
     response.headers["Api-Version"] = MAX_API_VERSION
     response.headers["Ostype"] = "linux"
     response.headers["Server"] = SERVER_HEADER
-    response.headers.setdefault("Docker-Experimental", "false")  # clients look at the answer to a ping
+    response.headers.setdefault("Docker-Experimental", "false")  # clients read it from the ping response
 
 
 def create_api_runner(app: web.Application) -> web.AppRunner:
@@ -79,7 +81,7 @@ def create_api_runner(app: web.Application) -> web.AppRunner:
 
 @asynccontextmanager
 async def serve_api(app: web.Application, settings: Settings, tls: ApiTls | None = None) -> AsyncIterator[None]:
-    """Listen on every host of the settings while the context is open; `tls` is for those of TCP."""
+    """Listen on every configured host during the block. `tls` is used for the TCP hosts."""
     runner = create_api_runner(app)
     await runner.setup()
     paths: list[Path] = []
@@ -109,14 +111,14 @@ async def serve_api(app: web.Application, settings: Settings, tls: ApiTls | None
 
 
 async def _accept(runner: web.AppRunner, at: socket.socket, tls: ApiTls) -> None:
-    """Until cancelled. Who comes before the server has its certificate waits for it."""
+    """Accept TLS connections until canceled. Early clients wait until the server has its certificate."""
     await tls.ready.wait()
     async with unauthenticated.serve_tls(runner, at, tls.context):
         await asyncio.get_running_loop().create_future()
 
 
 async def _tcp_sockets(host: str) -> list[socket.socket]:
-    """One for each address that the host's name has. Raises OSError."""
+    """Create one listening socket for each address that the host resolves to. Raises OSError."""
     name, _, port = host.removeprefix("tcp://").rpartition(":")
     found = await asyncio.get_running_loop().getaddrinfo(
         name.strip("[]"), int(port), type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
@@ -128,7 +130,7 @@ async def _tcp_sockets(host: str) -> list[socket.socket]:
 
 
 async def _listen_unix(runner: web.AppRunner, path: Path, group: str) -> None:
-    """Raises Conflict where another daemon has the address, OSError."""
+    """Listen on a UNIX socket. Raises Conflict if another daemon is using it, and OSError."""
     path.parent.mkdir(parents=True, exist_ok=True)
     if await asyncio.to_thread(_is_listening, path):
         raise Conflict(f"another daemon already listens on unix://{path}: stop it or choose another --hosts")
@@ -140,7 +142,7 @@ async def _listen_unix(runner: web.AppRunner, path: Path, group: str) -> None:
 
 
 def _is_listening(path: Path) -> bool:
-    """Whether somebody listens on the socket; one that a killed daemon left behind refuses."""
+    """Return whether a process listens on the socket. One left by a killed daemon refuses connections."""
     with socket.socket(socket.AF_UNIX) as client:
         try:
             client.connect(str(path))

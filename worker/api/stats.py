@@ -1,4 +1,4 @@
-"""What a container uses and runs: its stats (samples each second, or one with or without the sample before it) and its processes."""
+"""Serves a container's resource statistics (streamed every second, or a single sample) and its process list."""
 
 from __future__ import annotations
 
@@ -29,14 +29,15 @@ _EMPTY_SAMPLE = {
     "read": _ZERO_TIME, "preread": _ZERO_TIME, "pids_stats": {}, "memory_stats": {}, "num_procs": 0, "storage_stats": {},
     "blkio_stats": {}, "cpu_stats": _EMPTY_CPU_STATS, "precpu_stats": _EMPTY_CPU_STATS,
 }  # fmt: skip
+# avoids truncating lines to the daemon's terminal width
 _PS_COMMAND = (
     "env",
     "-u",
     "COLUMNS",
     "ps",
-)  # whole lines, however wide the terminal was that the daemon was started from
+)
 _MAX_PS_ARGS_LENGTH = 4096
-_NON_ADMIN_PS_ARGS = ("-ef", "aux", "-aux")  # others could show processes' environment
+_NON_ADMIN_PS_ARGS = ("-ef", "aux", "-aux")  # other arguments could reveal environment variables
 _RENAMED_PID = re.compile(r"(?<!\S)(\S*)=\s*(PID\S*)")
 
 
@@ -58,7 +59,7 @@ def routes(engine: Engine) -> list[web.RouteDef]:
 
 
 async def _stream_samples(engine: Engine, container: Container) -> AsyncGenerator[bytes, None]:
-    """Until the container is removed; while it does not run, its samples are empty."""
+    """Stream samples until the container is removed. They are empty while it is not running."""
     before: dict[str, Any] | None = None
     loop = asyncio.get_running_loop()
     due = loop.time()
@@ -70,13 +71,13 @@ async def _stream_samples(engine: Engine, container: Container) -> AsyncGenerato
 
 
 async def take_sample(engine: Engine, container: Container, before: dict[str, Any] | None) -> dict[str, Any]:
-    """One sample in Docker's shape; `before` is the one that rates are computed against."""
+    """Take one sample in Docker's format. `before` is the previous sample, from which clients compute rates."""
     result: dict[str, Any] = {"name": f"/{container.name}", "id": container.id, "os_type": "linux", **_EMPTY_SAMPLE}
     if not container.running:
         return result
     try:
         result |= await engine.runtime.stats(container.id)
-    except NotFound:  # it ends just now
+    except NotFound:  # it just exited
         return result
     result["read"] = datetime.now(UTC).isoformat().replace("+00:00", "Z")
     if networks := engine.networks.stats(container.id):
@@ -94,7 +95,7 @@ def _exists(engine: Engine, container: Container) -> bool:
 
 
 def top_routes(engine: Engine) -> list[web.RouteDef]:
-    """GET /containers/{id}/top: the host's `ps`, reduced to the container's processes, as Docker does it."""
+    """Return the route for GET /containers/{id}/top, which filters the host's `ps` output as Docker does."""
 
     async def top(request: web.Request) -> web.StreamResponse:
         container = engine.containers.get(request.match_info["id"])
@@ -115,7 +116,7 @@ def top_routes(engine: Engine) -> list[web.RouteDef]:
 
 
 async def _run_ps(arguments: list[str], pids: Collection[int]) -> str:
-    """ps of these processes only where the arguments allow that, else of all."""
+    """Run ps for only these pids if the arguments allow it, and otherwise for all processes."""
     chosen = await run_process([*_PS_COMMAND, *arguments, "-q" + ",".join(map(str, pids))]) if pids else None
     result = chosen if chosen and not chosen.code else await run_process([*_PS_COMMAND, *arguments])
     if result.code:
@@ -124,7 +125,7 @@ async def _run_ps(arguments: list[str], pids: Collection[int]) -> str:
 
 
 def parse_ps_output(text: str, pids: Collection[str]) -> tuple[list[str], list[list[str]]]:
-    """(titles, rows of the processes in `pids`) of what ps wrote. Raises InvalidArgument without a column PID."""
+    """Return the column titles and the rows for `pids` from ps output. Raises InvalidArgument if there is no PID column."""
     lines = text.splitlines()
     titles = lines[0].split() if lines else []
     if "PID" not in titles:

@@ -1,4 +1,4 @@
-"""What streams from a container: attach (hijacked and web socket), resize; with logs, stats and top from their modules."""
+"""Serves container attach (hijacked or WebSocket) and resize, and registers the logs, stats and top routes."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def routes(engine: Engine) -> list[web.RouteDef]:
 
 
 def parse_console_size(request: web.Request) -> tuple[int, int]:
-    """(height, width) of a resize request. Raises InvalidArgument."""
+    """Return (height, width) from a resize request. Raises InvalidArgument."""
     return _parse_dimension(request, "h", "height"), _parse_dimension(request, "w", "width")
 
 
@@ -49,7 +49,7 @@ def _parse_dimension(request: web.Request, name: str, what: str) -> int:
 
 
 def socket_fd(request: web.Request) -> int | None:
-    """The descriptor of a request's connection; None where it is gone."""
+    """Return the file descriptor of the request's socket, or None if it is closed."""
     connection = request.transport.get_extra_info("socket") if request.transport else None
     return None if connection is None else int(connection.fileno())
 
@@ -78,7 +78,7 @@ class _AttachEndpoints:
         return client
 
     async def _open_streams(self, container: Container) -> asyncio.Future[StdioStreams]:
-        """The streams now, or those of the container's next start."""
+        """Return a future for the container's current streams, or for those of its next start."""
         if container.paused:
             raise Conflict(f"container {container.id} is paused, unpause the container before attach")
         if container.restarting:
@@ -105,7 +105,7 @@ class _AttachEndpoints:
     ) -> None:
         try:
             streams = await future
-        except ShoalError:  # who started the container gets the error
+        except ShoalError:  # the client that started the container gets the error
             return
         attachment = Attachment(client, streams, wishes, self.engine.settings.root)
         if await attachment.run(connection) is AttachOutcome.DETACHED:
@@ -116,7 +116,7 @@ class _AttachEndpoints:
         wishes = _attach_options(request, container, multiplexed=False)
         future = await self._open_streams(container)
         client = WebSocketClient(takes_input=wishes.stdin, text=request_version(request) < (1, 28))
-        wishes = dataclasses.replace(wishes, stdin=True)  # reading is how its going away is seen
+        wishes = dataclasses.replace(wishes, stdin=True)  # always read, to detect a disconnect
         try:
             await client.socket.prepare(request)
             self._publish(container, "attach")
@@ -156,13 +156,13 @@ def _attach_options(request: web.Request, container: Container, *, multiplexed: 
 
 
 def _release_streams(future: asyncio.Future[StdioStreams]) -> None:
-    """Give up streams that nobody served."""
+    """Cancel the future, or close its streams if it has already completed."""
     if not future.cancel() and future.exception() is None:
         future.result().close()
 
 
 class WebSocketClient:
-    """A web socket as an attachment's client, streams mixed: binary messages, or `text` as clients before API 1.28 read it."""
+    """Adapts a WebSocket to `AttachClient`, merging stdout and stderr. Messages are binary, or `text` for API versions before 1.28."""
 
     def __init__(self, *, takes_input: bool, text: bool = False) -> None:
         self.socket = web.WebSocketResponse(heartbeat=30)
@@ -170,7 +170,7 @@ class WebSocketClient:
         self._decoder = codecs.getincrementaldecoder("utf-8")("replace") if text else None
 
     async def read(self) -> bytes:
-        """The next message that is not empty. Raises ConnectionResetError at its end: it cannot be closed by half."""
+        """Return the next nonempty message. Raises ConnectionResetError on close, since a WebSocket has no half-close."""
         while True:
             message = await self.socket.receive()
             if message.type not in (WSMsgType.TEXT, WSMsgType.BINARY):

@@ -1,4 +1,4 @@
-"""The swarm endpoints that concern this node's own membership: init, join, leave, unlock, restore. The others are the manager's."""
+"""Serves the swarm endpoints for this node's own membership: init, join, leave, unlock and restore. The manager serves the rest."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class SwarmEndpoints:
         ]
 
     async def init(self, request: web.Request) -> web.Response:
-        """The manager judges what the cluster is to be; this node adds where it listens and its certificate's request."""
+        """Create a cluster. The manager validates the spec; this node adds its listen address and its CSR."""
         return http.json_response(await self._lifecycle.init_cluster(await http.read_json(request, dict[str, Any])))
 
     async def join(self, request: web.Request) -> web.Response:
@@ -62,7 +62,7 @@ class SwarmEndpoints:
         return http.empty_response(200)
 
     async def restore(self, request: web.Request) -> web.Response:
-        """The body is an unsealed backup; the parameters say where the restored manager is reached. Answers the node's id."""
+        """Restore a cluster from the decrypted backup in the body and return the node id. The query sets the manager's addresses."""
         names = ("listen", "advertise", "dataPath")
         wishes = [request.query.get(name, "") for name in names]
         return http.json_response(await self._lifecycle.restore(await http.read_large_body(request), *wishes))

@@ -1,4 +1,4 @@
-"""GET /_ping, /version, /info and POST /auth; events and disk usage from their modules."""
+"""Serves GET /_ping, /version and /info and POST /auth, and registers the events and disk usage routes."""
 
 from __future__ import annotations
 
@@ -28,8 +28,6 @@ _PENDING_SWARM_INFO = {
 
 
 class SystemEndpoints:
-    """The handlers, with what they need: the engine, the manager and this node's id."""
-
     def __init__(self, engine: Engine, manager: ManagerApi, membership: Membership) -> None:
         self._engine = engine
         self._manager = manager

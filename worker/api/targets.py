@@ -1,5 +1,7 @@
-"""Endpoints of targets for backups: /shoal/v1/volumes/targets. The managers keep them for all nodes; a node without a manager, or that is
-in no cluster, keeps its own."""
+"""Serves the backup target endpoints under /shoal/v1/volumes/targets.
+
+The managers store targets for the whole cluster. A standalone node, or one without a manager, stores its own.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +26,7 @@ from worker.membership.membership import Membership
 
 
 class TargetRequest(EngineSpec, frozen=True, kw_only=True):
-    """`key`: of a repository that is there already."""
+    """Requests a new target. `key` is the key of an existing repository."""
 
     name: str
     repository: str
@@ -32,7 +34,7 @@ class TargetRequest(EngineSpec, frozen=True, kw_only=True):
     key: str = ""
 
     def to_target(self) -> Target:
-        """Raises InvalidArgument."""
+        """Validate the request and convert it to a target. Raises InvalidArgument."""
         pairs = [text.partition("=") for text in self.env]
         if any(not name or not equals for name, equals, _ in pairs):
             raise InvalidArgument("Env takes NAME=VALUE")
@@ -43,7 +45,7 @@ class TargetRequest(EngineSpec, frozen=True, kw_only=True):
 
 
 class TargetSummary(EngineSpec, frozen=True, kw_only=True):
-    """`cluster`: it is for all nodes."""
+    """Describes a target in a list. `cluster` is set if it is shared by all nodes."""
 
     name: str
     repository: str
@@ -52,7 +54,7 @@ class TargetSummary(EngineSpec, frozen=True, kw_only=True):
 
 
 class TargetCreatedResponse(EngineSpec, frozen=True, kw_only=True):
-    """`key`: a new one, which is shown this once. `warning`: why this node cannot use the target yet."""
+    """Reports a created target. `key` is a generated key, shown only once; `warning` explains why this node cannot use the target yet."""
 
     key: str = ""
     warning: str = ""
@@ -76,7 +78,7 @@ class TargetEndpoints:
         return self._manager.has_local_manager and not self._membership.is_standalone
 
     async def list(self, _: web.Request) -> web.Response:
-        """Without keys and accounts."""
+        """List the targets without their keys or credentials."""
         own = [
             TargetSummary(
                 name=mask_credentials(one.name),
@@ -98,7 +100,7 @@ class TargetEndpoints:
         return msgspec.json.decode(await self._manager.call("GET", TARGETS_PATH), type=list[BackupTargetSpec])
 
     async def add(self, request: web.Request) -> web.Response:
-        """With a new key where none is given, and the repository, if there is none."""
+        """Add a target, generating a key if none is known and initializing the repository if it does not exist."""
         given = (await http.read_json(request, TargetRequest)).to_target()
         targets = self._backups.targets
         if any(one.name == given.name for one in targets.list()):

@@ -1,7 +1,8 @@
-"""TLS of the API's tcp:// hosts: what the server shows, which clients may shake hands, and by whose word a client's certificate is one.
+"""Configures TLS for the API's tcp:// hosts: the server certificate and the CAs trusted for client certificates.
 
-With the --tls settings the server has its own certificate, and clients have one of that authority. On a node of a cluster clients may
-have one of the cluster's authority too, or none where they bring a token; without the settings that authority certifies the server.
+With the --tls settings, the server uses the configured certificate and trusts clients signed by --tls-ca. In a cluster, clients
+may instead use a certificate from the cluster CA, or a token and no certificate. Without the settings, the cluster CA issues the
+server certificate.
 """
 
 from __future__ import annotations
@@ -26,22 +27,20 @@ from worker.membership.membership import Membership
 from worker.membership.whereabouts import list_host_addresses
 from worker.node import host
 
-CERTIFICATE_CHECK_INTERVAL = (
-    30.0  # seconds between looks whether the server's certificate still fits the machine's addresses
-)
-RETRY_DELAY = 1.0  # seconds until a manager that is not there yet is asked again
+CERTIFICATE_CHECK_INTERVAL = 30.0  # seconds between checks that it covers the host's addresses
+RETRY_DELAY = 1.0  # seconds before retrying an unavailable manager
 _LOOPBACK_NAMES = ["localhost", "127.0.0.1", "::1"]
-_MAX_CACHED_CLIENTS = 1000  # clients that are remembered
+_MAX_CACHED_CLIENTS = 1000
 _DER = 2  # _ssl.ENCODING_DER
 
 log = structlog.get_logger()
 
 
 class ApiTls:
-    """`context` is the server's; `run` has it follow the node's place in a cluster, and its addresses."""
+    """Maintains the server's TLS `context`. `run` keeps it current as the node's membership and addresses change."""
 
     def __init__(self, settings: Settings, membership: Membership, manager: ManagerApi) -> None:
-        """Raises InvalidArgument."""
+        """Load the configured TLS files. Raises InvalidArgument."""
         self._settings = settings
         self._membership = membership
         self._manager = manager
@@ -49,19 +48,19 @@ class ApiTls:
         self._client_ca_digests = (
             {certificate_digest(der) for der in parse_pem_bundle(self._client_cas)} if self._client_cas else set()
         )
-        self._verified_clients: dict[bytes, None] = {}  # digests of certificates by those authorities, the newest last
+        self._verified_clients: dict[bytes, None] = {}  # digests of --tls-ca client certificates, newest last
         self._identity: Identity | None = None
         self._current_context = _new_server_context()
         self.context = _new_server_context()
         self.context.sni_callback = self._select_context
-        self._issued_for: tuple[object, ...] = ()  # what the server's certificate by the cluster's authority is for
+        self._issued_for: tuple[object, ...] = ()  # names and roots that the issued certificate is for
         self._renew_at = 0.0
-        self.ready = asyncio.Event()  # set once the server shows its own certificate, or has to do without
+        self.ready = asyncio.Event()  # set after the first attempt to get a certificate
         if self._server_pem:
             self.ready.set()
 
     async def run(self) -> None:
-        """For ever."""
+        """Track membership changes and renew the server certificate until canceled."""
         while True:
             changed = asyncio.create_task(self._membership.wait_for_change())
             self.context.verify_mode = ssl.CERT_REQUIRED if self._membership.is_standalone else ssl.CERT_OPTIONAL
@@ -73,10 +72,10 @@ class ApiTls:
                 changed.cancel()
 
     def is_signed_by_tls_ca(self, connection: ssl.SSLObject) -> bool:
-        """Whether the client's certificate, which was verified, is of --tls-ca."""
+        """Return whether the client's already verified certificate chains to --tls-ca."""
         own = certificate_digest(connection.getpeercert(binary_form=True) or b"")
         chain = connection._sslobj.get_verified_chain()  # type: ignore[attr-defined]  # public from Python 3.13 on
-        if chain is None:  # the session of an earlier connection goes on
+        if chain is None:  # a resumed TLS session has no chain
             return own in self._verified_clients
         if self._client_ca_digests.isdisjoint(certificate_digest(each.public_bytes(_DER)) for each in chain):
             return False
@@ -87,7 +86,7 @@ class ApiTls:
         return True
 
     async def _ensure_certificate(self) -> float | None:
-        """Have a certificate of the cluster's authority where there is none of the settings. When to look again, in seconds."""
+        """Obtain a certificate from the cluster CA unless one is configured. Return the seconds until the next check, or None."""
         if self._client_cas:
             return None
         if self._membership.is_standalone:
@@ -114,12 +113,12 @@ class ApiTls:
         return CERTIFICATE_CHECK_INTERVAL
 
     def _select_context(self, connection: ssl.SSLObject, _name: str | None, _context: ssl.SSLContext) -> int | None:
-        """A context cannot forget a root: each handshake goes on with one of the present ones."""
+        """Switch each handshake to a context with the current roots, because an SSLContext cannot remove a trusted root."""
         if self._identity is not self._membership.identity:
             context, identity = _new_server_context(), self._membership.identity
             own = self._server_pem or (identity.keys.tls + identity.certificate if identity.keys else "")
             if not (own and (trusted := self._client_cas + identity.roots)):
-                return ssl.ALERT_DESCRIPTION_INTERNAL_ERROR  # it has left its cluster, or is locked
+                return ssl.ALERT_DESCRIPTION_INTERNAL_ERROR  # the node left its cluster or is locked
             load_tls_material(context, own, trusted)
             self._current_context, self._identity = context, identity
         connection.context = self._current_context
@@ -134,7 +133,7 @@ def _new_server_context() -> ssl.SSLContext:
 
 
 def _read_tls_files(settings: Settings) -> tuple[str, str]:
-    """Key and certificate of the server, and the clients' authorities, PEM; "" where the settings name none. Raises InvalidArgument."""
+    """Return the server's key and certificate, and the client CAs, as PEM ("" if not configured). Raises InvalidArgument."""
     if not settings.tls_ca:
         return "", ""
     try:

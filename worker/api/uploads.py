@@ -1,4 +1,4 @@
-"""Request bodies as streams of any size, for endpoints that take archives."""
+"""Streams request bodies of any size, for endpoints that accept archives."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _CHUNK_SIZE = 1 << 18
 
 
 async def stream_request_body(request: web.Request) -> AsyncIterator[bytes]:
-    """The body in chunks. Raises InvalidArgument where it breaks off: what came is not complete."""
+    """Yield the body in chunks. Raises InvalidArgument if the upload is interrupted."""
     try:
         async for chunk in request.content.iter_chunked(_CHUNK_SIZE):
             yield chunk

@@ -1,4 +1,4 @@
-"""Endpoints of volumes: /volumes…"""
+"""Serves the /volumes endpoints."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _PRUNE_FILTERS = ("label", "label!", "all")
 
 
 class VolumeCreateRequest(EngineSpec, frozen=True, kw_only=True):
-    """The body of POST /volumes/create. `cluster_volume_spec` (CSI) is refused."""
+    """Represents the body of POST /volumes/create. `cluster_volume_spec` (CSI) is rejected."""
 
     name: str = ""
     driver: str = "local"
@@ -93,7 +93,7 @@ class _VolumeEndpoints:
         return http.empty_response()
 
     async def prune(self, request: web.Request) -> web.Response:
-        """Anonymous volumes that no container or service references; with the filter all=true named ones too."""
+        """Remove anonymous volumes that no container or service references. The filter all=true includes named volumes."""
         filters = Filters.parse(request.query.get("filters"), _PRUNE_FILTERS)
         every = filters.flag("all")
         selected = [

@@ -1,4 +1,4 @@
-"""What people ask of services by their web addresses on this node, for Prometheus."""
+"""Exports Prometheus metrics for the HTTP requests that this node's proxy routes to services."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What people ask of backups: make one, see which there are, restore one, check them all.
+"""Implements the backup operations: back up, list, restore and check.
 
-Each answers with messages as `docker pull` does. Repositories are restic's own, and snapshots have the path /volumes/NAME and the node's id
-as their machine: restic alone can list and restore them.
+Long operations yield progress messages in the format of `docker pull`. Snapshots use the path /volumes/NAME and the node ID as
+their host name, in a standard repository, so restic alone can list and restore them.
 """
 
 from __future__ import annotations
@@ -42,13 +42,16 @@ _NEW_KEY_NOTICE = """The repository at {place} has a new key:
 Keep it in another place than this node: without it, nobody can read the backups.
 
 """
-CLUSTER_TAG_PREFIX = "cluster-"  # how the tag of backups by a plan begins
+CLUSTER_TAG_PREFIX = "cluster-"  # marks scheduled backups
 RECREATION_WARNING_PERIOD = timedelta(days=7)  # after this, restore defaults to the backups of a recreated volume
-TargetRef = str | Target  # by what a user calls it, or as the managers or another node gave it
+TargetRef = str | Target  # a user-supplied name or URL, or a target from a manager or peer
 
 
 class BackupSnapshot(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
-    """`node`: the id of the one that made it. Those with a cluster's tag are of one volume, wherever its home was."""
+    """Describes one backup.
+
+    `node` is the ID of the node that made it. Snapshots with the same cluster tag share an origin across failovers.
+    """
 
     id: str = msgspec.field(name="ID")
     volume: str
@@ -62,7 +65,7 @@ class BackupSnapshot(msgspec.Struct, frozen=True, kw_only=True, rename="pascal")
 
 
 class BackupProgress(NamedTuple):
-    """A backup that goes on, with how much of it is done: percent, in tens."""
+    """Tracks a backup in progress. `percent` is rounded down to a multiple of 10."""
 
     since: datetime
     percent: int = 0
@@ -73,7 +76,7 @@ class BackupProgress(NamedTuple):
 
 
 class _ResticSnapshot(msgspec.Struct, frozen=True):
-    """A snapshot as restic lists it."""
+    """Holds a snapshot as listed by `restic snapshots --json`."""
 
     id: str
     time: datetime
@@ -84,23 +87,23 @@ class _ResticSnapshot(msgspec.Struct, frozen=True):
 
 class BackupOperations:
     def __init__(self, engine: Engine, node: Callable[[], str], cluster: Callable[[], str]) -> None:
-        """`node`, `cluster`: their ids, which change when the node joins another cluster."""
+        """Take `node` and `cluster` as callables, because both IDs change when the node joins another cluster."""
         self._engine = engine
         self._node_id = node
         self._cluster_id = cluster
         self._init_locks = KeyedLocks()
         self.in_progress: Mapping[str, BackupProgress] = {}  # by volume
-        self.on_change: Callable[[], None] = lambda: None  # is called when `running` is another
-        self.back_up_from_replica: Callable[[str, Target, str], ProgressMessages] | None = (
-            None  # saves a volume from a copy on another node
-        )
+        self.on_change: Callable[[], None] = lambda: None  # called when `in_progress` changes
+        self.back_up_from_replica: Callable[[str, Target, str], ProgressMessages] | None = None
         self.backup_hooks: BackupHooks = lambda name: nullcontext(True)
         self.targets = TargetStore(engine.settings.root / "backups")
 
     async def back_up(self, name: str, place: TargetRef, key: str = "", tag: str = "") -> ProgressMessages:
-        """The message `aux` at the end has the snapshot's ID, the volume's Size, and what was Added to the repository, in bytes.
+        """Back up a volume.
 
-        With a `tag`, which backups by a plan have, a copy on another node will do.
+        The final message's `aux` holds the snapshot ID, the volume's Size and the bytes Added to the repository.
+
+        Scheduled backups pass a `tag`, and may be taken from a replica on another node.
         """
         target = mask_credentials(place if isinstance(place, str) else place.name)
         self._engine.events.publish("volume", "backup_start", name, {"target": target})
@@ -148,14 +151,18 @@ class BackupOperations:
             if copy.held:
                 who = "1 container" if copy.held == 1 else f"{copy.held} containers"
                 yield _progress_message(name, f"Copied, {who} stood still for {copy.seconds:.1f} s")
-            # The copy's files are new ones, whose inodes and times of change say nothing: restic reads them all, and sends what is new.
+            # Staged files are new, so their inodes and ctimes are meaningless. --force makes restic read them all; it still
+            # uploads only new data.
             options = "--force", *(("--tag", tag) if tag else ())
             async with aclosing(self.back_up_directory(name, copy.folder, target, *options)) as messages:
                 async for message in messages:
                     yield message
 
     async def back_up_directory(self, name: str, folder: Path, target: Target, *options: str) -> ProgressMessages:
-        """What is in the folder, which nobody changes meanwhile, as the volume's new snapshot. `options` of `restic backup`."""
+        """Save `folder`, which must not change during the call, as a new snapshot of the volume.
+
+        `options` are passed to `restic backup`.
+        """
         restic, done = self._restic(target), dict[str, Any]()
         arguments = "backup", *options, f"{VOLUMES_ROOT}/{name}"
         async with aclosing(restic.stream_json(*arguments, name=name, folder=folder)) as documents:
@@ -176,7 +183,7 @@ class BackupOperations:
         yield {"aux": {"ID": snapshot, "Size": size, "Added": done.get("data_added", 0)}}
 
     async def ensure_repository(self, target: Target) -> None:
-        """Make the repository where none is. Raises what keeps this node from using it."""
+        """Initialize the repository if it does not exist. Raises ShoalError if this node cannot use it."""
         require_tools("restic")
         async with self._init_locks[target.repository]:
             await self._open_or_init(target, "")
@@ -189,8 +196,10 @@ class BackupOperations:
         return self.targets.find(place) if isinstance(place, str) else self.targets.resolve_cluster_target(place)
 
     async def _open_or_init(self, target: Target, key: str) -> tuple[Target, bool]:
-        """The target with a repository, and whether its key is to be shown: `target add` has shown that of one with a name. Where one was
-        before, no other is made."""
+        """Open or initialize the repository. Return the target, and whether a generated key must be shown to the user.
+
+        The key of a named target was already shown by `target add`. A repository that existed before is never recreated.
+        """
         wanted = replace(target, key=key or target.key or generate_repository_key())
         try:
             await self._verify_repository(wanted, known=bool(key or target.key))
@@ -199,13 +208,13 @@ class BackupOperations:
                 raise NotFound(
                     f"{error.message}. There was one before: is its disk mounted? To begin anew, use `shoal volume target rm {target.name}`"
                 ) from None
-            self.targets.save(wanted)  # first: nobody could read what is saved with a lost key
+            self.targets.save(wanted)  # before init: a repository is unreadable if its key is lost
             await self._restic(wanted).run("init")
             return self._mark_initialized(wanted), not key and target.name == target.repository
         return self._mark_initialized(wanted), False
 
     async def _verify_repository(self, target: Target, *, known: bool) -> None:
-        """Raises NotFound where no repository is there, Forbidden where the key is not its."""
+        """Raise NotFound if the repository does not exist, or Forbidden if the key is wrong."""
         try:
             await self._restic(target).run("cat", "config", "--no-lock")
         except Forbidden:
@@ -222,7 +231,7 @@ class BackupOperations:
         return begun
 
     async def _open_existing(self, place: TargetRef, key: str) -> Target:
-        """A target that has a repository already."""
+        """Resolve a target and verify that its repository exists and its key is correct."""
         require_tools("restic")
         target = self._resolve_target(place)
         wanted = replace(target, key=key or target.key or generate_repository_key())
@@ -230,7 +239,7 @@ class BackupOperations:
         return self._mark_initialized(wanted)
 
     async def list_snapshots(self, place: TargetRef, volume: str = "", key: str = "") -> Sequence[BackupSnapshot]:
-        """The oldest first; of all nodes."""
+        """Return the snapshots of all nodes, oldest first."""
         return await self._list_snapshots(await self._open_existing(place, key), volume)
 
     async def _list_snapshots(self, target: Target, volume: str) -> Sequence[BackupSnapshot]:
@@ -262,8 +271,10 @@ class BackupOperations:
         key: str = "",
         set_aside: bool = False,
     ) -> ProgressMessages:
-        """Into a new volume, which is there when all of its content is. Raises Conflict where there is one of that name that is not to be
-        set aside, or is in use."""
+        """Restore a snapshot into a new volume, which appears only once it is complete.
+
+        Raises Conflict if a volume with that name exists and is either in use or not to be set aside.
+        """
         latest = parse_datetime(at) if at else None
         to = to or name
         if not set_aside and to in self._engine.volumes.names():
@@ -292,24 +303,27 @@ class BackupOperations:
         yield {"status": f"Volume {to} is as {name} was at {snapshot.time.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"}
 
     async def check(self, place: TargetRef, *, data: bool = False, key: str = "") -> ProgressMessages:
-        """`data`: read all of it, too."""
+        """Check the repository's integrity. With `data`, also read and verify all stored data."""
         restic = self._restic(await self._open_existing(place, key))
         async with aclosing(restic.stream_lines("check", *(["--read-data"] if data else []))) as lines:
             async for line in lines:
                 yield {"stream": f"{line.decode(errors='replace')}\n"}
 
     async def unlock(self, place: TargetRef) -> None:
-        """Remove what killed runs on this node left. Locks of living ones stay."""
+        """Remove stale locks, such as those of killed restic processes. Live locks are kept."""
         await self._restic(self._resolve_target(place)).run("unlock")
 
     async def apply_retention(self, name: str, place: TargetRef, keep: Mapping[str, int]) -> None:
-        """Of the backups by a plan only `keep` stay (common/notation/backups.py). Raises Conflict while others use the repository."""
+        """Forget the scheduled backups that the policy `keep` does not retain (see common/notation/backups.py).
+
+        Raises Conflict if the repository is locked.
+        """
         await retention.forget_expired(
             self._restic(self._resolve_target(place)), f"{VOLUMES_ROOT}/{name}", self.cluster_tag, keep
         )
 
     async def prune_if_responsible(self, place: TargetRef) -> None:
-        """Free the space of what was removed, if it is this node's turn."""
+        """Free the space of forgotten snapshots, if this node is responsible for pruning the repository."""
         target = self._resolve_target(place)
         if target.places or retention.elect_pruner(await self._list_snapshots(target, "")) == self._node_id():
             await retention.prune(self._restic(target))
@@ -321,7 +335,10 @@ class BackupOperations:
 def select_snapshot(
     found: Sequence[BackupSnapshot], name: str, *, own: Collection[str], node: str, latest: datetime | None
 ) -> BackupSnapshot:
-    """The newest one, as old as `latest` says; one whose origin is among `own` where there is any. Raises NotFound, Conflict."""
+    """Select the newest snapshot no later than `latest`, preferring origins in `own`.
+
+    Raises NotFound if none matches, or Conflict if the choice is ambiguous.
+    """
     fitting = [one for one in found if one.node.startswith(node) and (latest is None or one.time <= latest)]
     if not fitting:
         first = f": the first is of {found[0].time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}" if found else ""

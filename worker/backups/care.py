@@ -1,7 +1,7 @@
-"""What the first of a target's nodes does for the repository that they keep: it gives the others what they lack, and removes old backups.
+"""Maintains repositories that are hosted on cluster nodes: copies missing files between the nodes and applies retention.
 
-Old ones go only while all nodes are there, and one node alone removes any: else what one still has would come back. While that one is
-away, the next one that answers gives the others what they lack.
+Only a target's first node removes old backups, and only while all its nodes are reachable. Otherwise, a removed file would be
+copied back. While the first node is down, the next reachable one takes over the copying.
 """
 
 from __future__ import annotations
@@ -27,25 +27,25 @@ from worker.backups.road import describe_node_errors
 from worker.backups.timing import PRUNE_INTERVAL
 from worker.sharing.peers import PeerClient
 
-SYNC_INTERVAL = 3600.0  # seconds between looks at what other nodes have
-RETRY_DELAY = 60.0  # the same where one has not got everything
-LOCKED_RETRY_DELAY = 600.0  # the same where old backups stay because others use the repository
-LOCK_RELEASE_DELAY = 2.0  # seconds in which restic takes its lock away after a backup
-_WARNING_THRESHOLD = 3  # failures in a row that are told: a node may start anew
+SYNC_INTERVAL = 3600.0  # seconds
+RETRY_DELAY = 60.0  # seconds, after an incomplete sync
+LOCKED_RETRY_DELAY = 600.0  # seconds, after finding the repository locked
+LOCK_RELEASE_DELAY = 2.0  # seconds for restic to release its lock after a backup
+_WARNING_THRESHOLD = 3  # consecutive failures; tolerates a node restart
 _SYNCED_FILE_TYPES = [kind for kind in RESTIC_FILE_TYPES if kind not in (CONFIG, LOCKS)]
 
 log = structlog.get_logger()
 
 
 class _RetentionInputs(NamedTuple):
-    """As of when old backups went."""
+    """Records the snapshots and the policy to which retention was last applied."""
 
     snapshots: frozenset[str]
     keep: Mapping[str, Mapping[str, int]]
 
 
 class RepoSync:
-    """`node_id`: this node's own at present."""
+    """Maintains the repositories that this node hosts. `node_id` returns the current node ID."""
 
     def __init__(
         self, backups: BackupOperations, depot: RepoStore, peers: PeerClient, node_id: Callable[[], str]
@@ -57,17 +57,16 @@ class RepoSync:
         self._targets: Mapping[str, Target] = {}
         self._last_retention: dict[str, _RetentionInputs] = {}
         self._last_prune_times: dict[str, float] = {}
-        self._failures: dict[str, tuple[int, str]] = {}  # how often in a row, and why
+        self._failures: dict[str, tuple[int, str]] = {}  # consecutive failure count and last error
 
     def set_desired(self, targets: Mapping[str, Target]) -> None:
-        """All targets that the managers tell this node of, by name."""
+        """Apply the targets from this node's assignments, keyed by name."""
         if targets is not self._targets:
             self._targets = targets
             self._repo_store.set_desired(targets)
             self._repo_store.sync_needed.set()
 
     async def run(self) -> None:
-        """For ever."""
         while True:
             self._repo_store.sync_needed.clear()
             own = [one for one in self._targets.values() if self._node_id() in (place.node_id for place in one.places)]
@@ -77,7 +76,7 @@ class RepoSync:
                 await asyncio.sleep(LOCK_RELEASE_DELAY)
 
     async def _maintain_repository(self, target: Target) -> float:
-        """Seconds until the next time."""
+        """Sync one repository and apply retention. Return the seconds until the next run."""
         remotes = [RepoClient(self._peers, place, target.name) for place in target.places]
         rank = next((at for at, place in enumerate(target.places) if place.node_id == self._node_id()), len(remotes))
         try:
@@ -85,9 +84,8 @@ class RepoSync:
                 there = [await _is_reachable(remote) for remote in remotes] if rank else []
                 if any(there[:rank]):
                     self._failures.pop(target.name, None)
-                    return (
-                        SYNC_INTERVAL if all(there) else RETRY_DELAY
-                    )  # that one may go before the missing one is back
+                    # the node in charge may fail before the missing one returns
+                    return SYNC_INTERVAL if all(there) else RETRY_DELAY
                 snapshots = await sync_repositories(remotes)
             if not rank:
                 await self._apply_retention(target, snapshots)
@@ -127,9 +125,11 @@ class RepoSync:
 
 
 async def sync_repositories(remotes: Sequence[RepoClient]) -> frozenset[str]:
-    """Give each node what any other one has; the names of all snapshots. Raises Unavailable where one has not got everything.
+    """Copy to each node the files that only others have, and return all snapshot names.
 
-    Lists are made the other way round: so all that a snapshot needs is in them.
+    Raises Unavailable if any node is left incomplete.
+
+    Files are listed in reverse dependency order, so the listing includes everything that a listed snapshot needs.
     """
     failed: dict[RepoClient, Exception] = {}
     held: dict[RepoClient, dict[str, bytes]] = {}
@@ -163,7 +163,7 @@ async def _is_reachable(remote: RepoClient) -> bool:
 
 
 async def _list_files(remote: RepoClient) -> dict[str, bytes]:
-    """What tells each file from others of its name: only repositories' configurations have the same."""
+    """Return the node's files. Values are empty except for the config, the only file whose name does not identify its content."""
     found = {f"{kind}/{one.name}": b"" for kind in reversed(_SYNCED_FILE_TYPES) for one in await remote.list(kind)}
     try:
         async with remote.open("GET", CONFIG) as answer:

@@ -1,8 +1,11 @@
-"""A copy of a volume as it was at one moment, while containers go on writing to it.
+"""Makes a point-in-time staging copy of a volume that containers are writing to.
 
-First everything is copied live. Then who writes to the volume is held still, and what has changed is copied again. Times of files do not
-tell all changes: a write by mmap to a page that is still dirty leaves the time as it is. So the file system is synced before each pass,
-and each file with a time since then is read again. Where nothing is ever synced, as on tmpfs, all files are compared.
+The volume is first copied live. Its writers are then frozen, and the changes are copied again. With reflinks, one frozen pass
+suffices.
+
+Timestamps do not reveal every change: an mmap write to a page that is already dirty leaves them untouched. The file system is
+therefore synced before each pass, and every file with a later timestamp is copied again. On file systems without writeback, such
+as tmpfs, all files are compared by checksum.
 """
 
 from __future__ import annotations
@@ -24,15 +27,15 @@ from worker.node.host import filesystem_type
 from worker.node.node import Engine
 from worker.runtime.syscalls import open_beneath, syncfs
 
-_TIMESTAMP_SLACK = 1.0  # seconds by which the times of files may lie behind the clock
+_TIMESTAMP_SLACK = 1.0  # seconds by which file timestamps may lag the clock
 _RSYNC_COMMAND = ("rsync", "-aHAXS", "--numeric-ids", "--delete", "--modify-window=-1")
-_LIVE_COPY_EXIT_CODES = (0, 23, 24)  # exit codes of rsync that say that files went or changed on the way
+_LIVE_COPY_EXIT_CODES = (0, 23, 24)  # rsync: success, or files changed or vanished
 
-BackupHooks = Callable[[str], AbstractAsyncContextManager[bool]]  # see Copies.prepared
+BackupHooks = Callable[[str], AbstractAsyncContextManager[bool]]  # see VolumeReplicator.backup_hooks
 
 
 class StagingCopy(NamedTuple):
-    """`held`: how many containers stood still for it, for `seconds`."""
+    """Describes a staging copy. `held` containers were frozen for `seconds` to make it."""
 
     folder: Path
     held: int
@@ -41,10 +44,10 @@ class StagingCopy(NamedTuple):
 
 @asynccontextmanager
 async def stage_volume(engine: Engine, name: str, prepared: BackupHooks) -> AsyncIterator[StagingCopy]:
-    """The copy lies beside the volumes while the block runs. Raises NotFound, Unavailable, NoSpace."""
+    """Yield a temporary copy of the volume, stored next to the volumes. Raises NotFound, Unavailable or NoSpace."""
     user = f"backup-{hex_id()[:12]}"
     source = await engine.volumes.acquire(name, user)
-    folder = source.parents[1] / f".{user}"  # a daemon that starts removes what is left of one
+    folder = source.parents[1] / f".{user}"  # leftovers are removed at daemon startup
     try:
         folder.mkdir(mode=0o700)
         yield await _make_staging_copy(engine, name, source, folder / "data", prepared)
@@ -84,10 +87,10 @@ async def _copy_changes(source: Path, folder: Path, since: float, fine: tuple[in
 
 
 def _reset_mtimes(folder: Path, names: list[bytes]) -> None:
-    """So that rsync takes these files for changed. A link that the volume's users made leads nowhere else."""
+    """Reset the files' mtimes so that rsync copies them again. Symlinks created by containers cannot escape `folder`."""
     with _open_directory(folder) as top:
         for name in names:
-            with suppress(OSError):  # it is new, or was no file before
+            with suppress(OSError):  # the file is new, or was not a regular file before
                 file = open_beneath(top, os.fsdecode(name), os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
                 try:
                     os.utime(file, (0, 0))
@@ -101,7 +104,7 @@ def _sync_filesystem(folder: Path) -> None:
 
 
 def _can_reflink(source: Path, folder: Path) -> bool:
-    """Whether files of the one can share their blocks with files of the other."""
+    """Return whether files in `source` can be reflinked into `folder`."""
     return source.stat().st_dev == folder.stat().st_dev and supports_reflink(folder.parent)
 
 

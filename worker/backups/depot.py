@@ -1,9 +1,10 @@
-"""Repositories of restic that this node keeps on its disk, for all nodes of the cluster to save volumes there: endpoints of the peer port.
+"""Hosts restic repositories on this node's disk, and serves them to the cluster's nodes on the peer port.
 
-    backups/repositories/<target>/      as restic has them: it can read one without Shoal
+    backups/repositories/<target>/    standard layout, which restic can read without Shoal
 
-Nobody changes a file: its name says what is in it. Only the node that looks after a repository removes any, but for locks. So who gets into
-another node can make backups, and take none away. What that node has just removed, no other one brings back: it may have been on its way.
+Files are immutable and content-addressed. Only a target's first node may delete files other than locks, so an attacker on any
+other node can add backups but not remove them. Uploads of recently deleted files from other nodes are ignored, because they may
+have been in flight.
 """
 
 from __future__ import annotations
@@ -36,6 +37,7 @@ from worker.sharing.part import run_in_thread_shielded
 from worker.sharing.server import PeerRoute
 
 REPOSITORIES_PATH = "/shoal/v1/repositories/"
+# in dependency order
 RESTIC_FILE_TYPES = (
     "config",
     "keys",
@@ -43,24 +45,27 @@ RESTIC_FILE_TYPES = (
     "index",
     "snapshots",
     "locks",
-)  # each needs nothing but what comes before it
+)
 CONFIG, SNAPSHOTS, LOCKS = "config", "snapshots", "locks"
 FILE_ROUTE = "{file:config|(?:data|index|keys|locks|snapshots)/[0-9a-f]{64}}"
 LIST_ROUTE = "{kind:data|index|keys|locks|snapshots}/"
 _FILE_NAME_PATTERN = re.compile("[0-9a-f]{64}")
-_ASSIGNMENT_WAIT_TIMEOUT = 5.0  # seconds in which the managers tell this node of a new target
-_TOMBSTONE_TTL = 3600.0  # seconds for which it is known what was removed: no file is on its way for so long
+_ASSIGNMENT_WAIT_TIMEOUT = 5.0  # seconds to wait for a new target to be assigned
+_TOMBSTONE_TTL = 3600.0  # seconds; longer than any upload can be in flight
 
 
 class RepoFile(msgspec.Struct, frozen=True):
-    """A file of a repository, as restic's REST protocol lists it."""
+    """Describes a repository file, as listed by restic's REST protocol."""
 
     name: str
     size: int
 
 
 class RepoStore:
-    """`node_id`: this node's own at present. `arrived` is set when there is a new snapshot."""
+    """Serves the repositories that this node hosts.
+
+    `node_id` returns the current node ID. `sync_needed` is set when a snapshot arrives.
+    """
 
     def __init__(self, folder: Path, node_id: Callable[[], str]) -> None:
         self.sync_needed = asyncio.Event()
@@ -69,12 +74,12 @@ class RepoStore:
         self._node_id = node_id
         self._targets: Mapping[str, Target] = {}
         self._targets_changed = asyncio.Event()
-        self._tombstones = OrderedDict[Path, float]()  # and when, the oldest first
-        self._locks = KeyedLocks()  # of files that come or go
+        self._tombstones = OrderedDict[Path, float]()  # deletion times, oldest first
+        self._locks = KeyedLocks()  # serialize uploads and deletions of each file
         shutil.rmtree(self._upload_dir, ignore_errors=True)
 
     def set_desired(self, targets: Mapping[str, Target]) -> None:
-        """All targets that the managers tell this node of, by name."""
+        """Apply the targets from this node's assignments, keyed by name."""
         own = self._node_id()
         self._targets = {name: one for name, one in targets.items() if own in [place.node_id for place in one.places]}
         self._targets_changed.set()
@@ -90,7 +95,7 @@ class RepoStore:
         )
 
     async def _resolve_target(self, request: web.Request) -> Target:
-        """Raises Unavailable."""
+        """Return the requested target, waiting briefly for it to be assigned. Raises Unavailable."""
         name = request.match_info["target"]
         if name not in self._targets:
             self._targets_changed.clear()
@@ -115,7 +120,7 @@ class RepoStore:
         return web.FileResponse(place)
 
     async def _handle_upload(self, request: web.Request, peer: Peer) -> web.Response:
-        """On the disk when this returns."""
+        """Verify and store an uploaded file. It is durable when the response is sent."""
         target, file = await self._resolve_target(request), request.match_info["file"]
         repository = self._directory / target.name
         if request.content_length is None:
@@ -168,7 +173,7 @@ def _list_files(folder: Path) -> Iterator[RepoFile]:
 
 
 async def _receive_file(path: Path, size: int, chunks: AsyncIterator[bytes]) -> str:
-    """The digest of what came. Raises Unavailable where it is not `size` bytes."""
+    """Write the chunks to `path` and return their SHA-256. Raises Unavailable unless exactly `size` bytes arrive."""
     found, file = hashlib.sha256(), os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
 
     def write(chunk: bytes) -> None:
@@ -193,7 +198,7 @@ def _file_path(repository: Path, file: str) -> Path:
 
 
 def _commit_upload(aside: Path, repository: Path, file: str) -> None:
-    """Give it its name. Raises Forbidden where another repository has begun there."""
+    """Link the upload into the repository. Raises Forbidden if a different repository already exists there."""
     place = _file_path(repository, file)
     if file == CONFIG:
         for kind in RESTIC_FILE_TYPES[1:]:

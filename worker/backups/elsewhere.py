@@ -1,7 +1,7 @@
-"""Backups of volumes from their copies: the node with a copy does the work, and nobody who writes to the volume has to stand still.
+"""Backs up a volume from one of its replicas, so that the replica's node does the work and no writer is frozen.
 
-The volume's home asks for it on the peer port. The node knows the target from the managers, as restic runs as root with what is set there.
-Of a copy restic reads only the files that have changed.
+The primary sends the request to the peer port. It passes only the target's name: restic runs as root with the target's
+environment, so the definition must come from the managers. restic reads only the replica's changed files.
 """
 
 from __future__ import annotations
@@ -26,14 +26,16 @@ from worker.sharing.peers import CONNECT_TIMEOUT, PeerClient
 from worker.sharing.server import PeerRoute
 
 REPLICA_BACKUP_PATH = "/shoal/v1/copies/{name}/backup"
-MAX_REPLICA_AGE = timedelta(minutes=5)  # how old a copy may be that is saved in the volume's place
-_IDLE_TIMEOUT = aiohttp.ClientTimeout(
-    total=None, sock_connect=CONNECT_TIMEOUT, sock_read=60.0
-)  # restic tells all the time how far it is
+MAX_REPLICA_AGE = timedelta(minutes=5)
+# restic reports progress continuously
+_IDLE_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT, sock_read=60.0)
 
 
 class ReplicaBackupRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """`target`: its name. `since`: how old the copy may be, by the home's clock. `tag`: of the snapshot."""
+    """Requests a backup to the named `target` with snapshot tag `tag`.
+
+    `since` is the oldest acceptable replica time, on the primary's clock.
+    """
 
     target: str
     tag: str
@@ -46,10 +48,10 @@ class ReplicaBackups:
         self._replicator = copies
         self._peers = peers
 
-    # -- at the volume's home
+    # -- on the primary
 
     async def back_up(self, name: str, target: Target, tag: str) -> ProgressMessages:
-        """From the first copy that will do. Raises ShoalError where there is none."""
+        """Back up from the first replica that succeeds. Raises ShoalError if none does."""
         error: ShoalError = Unavailable(f"no other node has a copy of volume {name}")
         for node_id, address in self._replicator.consistent_replicas(name):
             try:
@@ -79,7 +81,7 @@ class ReplicaBackups:
         if "aux" not in last:
             raise Unavailable("its answer was cut short")
 
-    # -- at the node with a copy
+    # -- on the replica node
 
     def route(self) -> PeerRoute:
         return PeerRoute("POST", REPLICA_BACKUP_PATH, self._handle_request)
@@ -94,13 +96,13 @@ class ReplicaBackups:
         return await http.stream_response(request, self._stream_backup(name, asked, peer.node_id), whole=True)
 
     def _assigned_target(self, name: str) -> Target:
-        """Raises NotFound."""
+        """Return a target that the managers assigned to this node. Raises NotFound."""
         if name not in self._backups.targets.assigned:
             raise NotFound(f"the managers have not told this node of target {name}", ("target", name))
         return self._backups.targets.find(name)
 
     async def _stream_backup(self, name: str, asked: ReplicaBackupRequest, home: str) -> AsyncGenerator[bytes, None]:
-        """What fails is the last one. For restic the home has saved the volume, wherever it was read."""
+        """Run the backup and yield JSON lines; an error is the last line. The snapshot's host is the primary, `home`, not this node."""
         try:
             async with self._replicator.replica_readers.open(name, asked.since) as folder:
                 options = "--host", home, "--tag", asked.tag

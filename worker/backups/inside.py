@@ -1,7 +1,8 @@
-"""Runs a program on a machine that has the node's id as its name, and a folder at /volumes/NAME: `python -m worker.backups.inside`.
+"""Runs a command in namespaces in which the host name is the node ID and a directory is mounted at /volumes/NAME.
 
-restic tells machines by their names, in snapshots as in locks, and keeps the paths of what it saves. All else is as on the node.
-Standard library only; the program takes this process's place, and is interrupted when the daemon ends.
+Usage: `python -m worker.backups.inside`. restic records host names in snapshots and locks, and paths in snapshots, so both must
+be stable. The rest of the host is visible unchanged. The command replaces this process and receives SIGINT when the daemon exits.
+This module needs only the standard library.
 """
 
 from __future__ import annotations
@@ -18,21 +19,21 @@ VOLUMES_ROOT = "/volumes"
 
 
 def main(parent: str, machine: str, root: str, name: str, folder: str, *command: str) -> None:
-    """`root`: an empty folder. Without a `folder` there are no volumes."""
-    signal.signal(signal.SIGINT, signal.SIG_DFL)  # a shell's background jobs ignore it
+    """Execute `command` with host name `machine`. `root` is an empty directory. If `folder` is empty, no volume is mounted."""
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # shells ignore SIGINT in background jobs
     syscalls.die_with_parent(signal.SIGINT)
     if os.getppid() != int(parent):
         sys.exit(1)
     syscalls.unshare(syscalls.CLONE_NEWNS | syscalls.CLONE_NEWUTS)
     socket.sethostname(machine)
-    syscalls.mount("", "/", flags=MS_REC | MS_SLAVE)  # what the node unmounts goes here, too
+    syscalls.mount("", "/", flags=MS_REC | MS_SLAVE)  # propagate the host's unmounts
     if folder:
         _enter_private_root(root, name, folder)
     os.execvp(command[0], command)
 
 
 def _enter_private_root(root: str, name: str, folder: str) -> None:
-    """Nothing is made in the node's own root folder."""
+    """Chroot into a tmpfs that mirrors the host's root, so that /volumes need not be created on the host."""
     syscalls.mount("root", root, "tmpfs", options="mode=755")
     syscalls.mount("", root, flags=MS_UNBINDABLE)
     for entry in os.scandir("/"):

@@ -1,4 +1,4 @@
-"""Backups, as the rest of the daemon uses them: by people's commands, by plans, and those that this node keeps for others."""
+"""Wires together manual backups, scheduled backups and the repositories that this node hosts."""
 
 from __future__ import annotations
 
@@ -37,11 +37,11 @@ class BackupService:
         self._repo_sync = RepoSync(self.backups, self._repo_store, peers, node)
 
     def routes(self) -> Sequence[PeerRoute]:
-        """For the peer port."""
+        """Return the routes to serve on the peer port."""
         return [*self._repo_store.routes(), self._replica_backups.route()]
 
     def set_desired(self, homes: Mapping[str, VolumeHome], targets: Mapping[str, Target]) -> None:
-        """What the managers have assigned to this node, by id and by name."""
+        """Apply this node's assignments: placements by ID and targets by name."""
         self.scheduler.set_desired(homes, targets)
         self._repo_sync.set_desired(targets)
 

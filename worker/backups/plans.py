@@ -1,6 +1,7 @@
-"""Backups by a plan: this node saves the volumes whose home it is, one after another, and removes old backups.
+"""Runs scheduled backups, one at a time, for the volumes whose primary is this node, and applies their retention policies.
 
-What became of each lies on the disk. Where that is lost, or the volume comes from another node, the repository says when it was saved last.
+The outcome of each backup is persisted. If that record is lost, or the volume came from another node, the time of the last backup
+is read from the repository.
 """
 
 from __future__ import annotations
@@ -30,15 +31,18 @@ _BACKUP_ERRORS = (ShoalError, OSError, msgspec.MsgspecError)
 
 
 class ActivePlan(NamedTuple):
-    """A plan of this node, and what became of it."""
+    """Pairs a backup plan that this node executes with its status."""
 
     plan: BackupPlan
     saved: BackupStatus
 
 
 class BackupScheduler:
-    """`node`: this node's id. `volumes`: numbers of the homes that the data here is of, by volume. `changed` is called when
-    something is known anew."""
+    """Executes backup plans.
+
+    `node` returns the node ID, and `volumes` the epoch of each local volume by name. `on_change` is called when a plan or its
+    status changes.
+    """
 
     def __init__(
         self,
@@ -57,13 +61,11 @@ class BackupScheduler:
         self._placements: Mapping[str, VolumeHome] = {}
         self._targets: Mapping[str, Target] = {}
         self._statuses = _load_statuses(self._file)
-        self._last_maintenance_times: dict[
-            str, float
-        ] = {}  # when a target's repository was looked after, by this run of the daemon
+        self._last_maintenance_times: dict[str, float] = {}  # by target, since the daemon started
         self._assignments_changed = asyncio.Event()
 
     def set_desired(self, homes: Mapping[str, VolumeHome], targets: Mapping[str, Target]) -> None:
-        """What the managers have assigned to this node, by id and by name."""
+        """Apply this node's assignments: placements by ID and targets by name."""
         if homes is not self._placements or targets is not self._targets:
             self._placements, self._targets = homes, targets
             self.backups.targets.assigned = {
@@ -73,7 +75,7 @@ class BackupScheduler:
             self.on_change()
 
     def active_plans(self) -> dict[str, ActivePlan]:
-        """By the volume's name; of those that are here."""
+        """Return, by volume name, the plans of the volumes for which this node is the primary and holds current data."""
         here, own = self._get_volume_epochs(), self._node_id()
         found = {}
         for home in self._placements.values():
@@ -96,9 +98,8 @@ class BackupScheduler:
             if name and times[name] <= self._clock():
                 await self._run_plan(name)
                 continue
-            await wait_wall_clock(
-                times.get(name, inf) - self._clock(), self._assignments_changed
-            )  # and see whether volumes have come
+            # also rechecks for new volumes
+            await wait_wall_clock(times.get(name, inf) - self._clock(), self._assignments_changed)
 
     async def _run_plan(self, name: str) -> None:
         plan, before = self.active_plans()[name]
@@ -119,7 +120,7 @@ class BackupScheduler:
             await self._record_status(name, replace(after, trouble=trouble))
 
     async def _fetch_last_backup_time(self, name: str, plan: BackupPlan) -> float:
-        """When the volume was last saved by its plan, wherever its home was; 0 where it never was."""
+        """Return the time of the volume's last scheduled backup on any node, or 0 if there is none."""
         await self.backups.ensure_repository(self._resolve_target(plan))
         found = await self.backups.list_snapshots(plan.to, name)
         return max((one.time.timestamp() for one in found if self.backups.cluster_tag in one.tags), default=0.0)
@@ -135,7 +136,10 @@ class BackupScheduler:
         return replace(before, began=before.tried, seconds=seconds, size=size, failures=0, trouble="")
 
     def _resolve_target(self, plan: BackupPlan) -> Target:
-        """Raises NotFound, and Conflict where nobody has seen the key."""
+        """Return the plan's target.
+
+        Raises NotFound, or Conflict if it has no key, because a generated key could not be shown to the user.
+        """
         target = self.backups.targets.find(plan.to)
         if not target.key:
             raise Conflict(
@@ -144,9 +148,9 @@ class BackupScheduler:
         return target
 
     async def _apply_retention(self, name: str, plan: BackupPlan) -> str:
-        """Remove what is not kept, and free its space once a day. Why that failed, as a sentence.
+        """Apply retention, and prune once a day. Return an error message, or "".
 
-        Nodes that keep backups do it themselves (care.py), once nothing of a killed daemon's runs is in their way.
+        For a cluster-hosted repository, only remove stale locks from before a daemon restart. RepoSync does the rest.
         """
         try:
             if self._resolve_target(plan).places:
@@ -164,7 +168,7 @@ class BackupScheduler:
         return ""
 
     async def _record_status(self, name: str, saved: BackupStatus) -> None:
-        """A full disk stops no backup."""
+        """Record a volume's backup status. Write errors are only logged, so that a full disk does not stop backups."""
         self._statuses = {known: self._statuses[known] for known in self.active_plans()} | {name: saved}
         self.on_change()
         try:
@@ -174,7 +178,7 @@ class BackupScheduler:
 
 
 def _load_statuses(file: Path) -> dict[str, BackupStatus]:
-    """Without it, repositories are asked."""
+    """Load the statuses, or return none if the file is unreadable. The scheduler then queries the repositories."""
     with suppress(OSError, msgspec.MsgspecError):
         return msgspec.json.decode(file.read_bytes(), type=dict[str, BackupStatus])
     return {}

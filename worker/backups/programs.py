@@ -1,4 +1,4 @@
-"""Programs that backups need beside the daemon: found, run, and ended with who waits for them."""
+"""Runs the external tools that backups need, and terminates them when the caller is canceled."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from typing import BinaryIO
 from common import needs
 from common.errors import NoSpace, ShoalError, Unavailable
 
-_STDERR_TAIL_SIZE = 2000  # bytes of a program's complaint
-_MAX_LINE_SIZE = 1 << 24  # bytes of one of its lines
-_INTERRUPT_TIMEOUT = 2.0  # seconds that an interrupted program has to end
+_STDERR_TAIL_SIZE = 2000  # bytes
+_MAX_LINE_SIZE = 1 << 24  # bytes
+_INTERRUPT_TIMEOUT = 2.0  # seconds between SIGINT and SIGKILL
 _NO_SPACE_MESSAGE = "no space left on device"
 
 
 def require_tools(*names: str) -> None:
-    """Raises Unavailable, which says how to install what is missing."""
+    """Raise Unavailable, with installation instructions, if any of these tools is missing."""
     if lacking := [need for need in needs.REQUIREMENTS if need.name in names and shutil.which(need.name) is None]:
         missing = " and ".join(need.name for need in lacking)
         command = " ".join(needs.install_command(lacking))
@@ -32,19 +32,18 @@ def require_tools(*names: str) -> None:
 
 
 def create_stderr_file() -> BinaryIO:
-    """A file in memory for what a program complains of: a pipe that nobody reads meanwhile would stop it."""
+    """Return an in-memory file for a process's stderr. A pipe would block the process once it filled up."""
     return os.fdopen(os.memfd_create("complaints"), "w+b")
 
 
 def read_stderr_tail(file: BinaryIO) -> str:
-    """The end of it."""
     file.seek(max(0, file.seek(0, os.SEEK_END) - _STDERR_TAIL_SIZE))
     return file.read().decode(errors="replace").strip()
 
 
 @asynccontextmanager
 async def spawn_process(*command: str, env: Mapping[str, str], complaints: int) -> AsyncIterator[Process]:
-    """The program with its output as a pipe, and its complaints in a file; it ends with the block."""
+    """Run a command with stdout piped and stderr sent to the descriptor `complaints`. Terminate it when the block exits."""
     process = await asyncio.create_subprocess_exec(
         *command, stdin=DEVNULL, stdout=PIPE, stderr=complaints, env={**os.environ, **env}, limit=_MAX_LINE_SIZE
     )
@@ -56,7 +55,7 @@ async def spawn_process(*command: str, env: Mapping[str, str], complaints: int) 
 
 
 def interrupt_process(process: Process) -> None:
-    """restic then takes its lock away. It is killed where that takes long."""
+    """Send SIGINT, so that restic releases its lock, and SIGKILL after a timeout."""
     _send_signal(process, signal.SIGINT)
     asyncio.get_running_loop().call_later(_INTERRUPT_TIMEOUT, _send_signal, process, signal.SIGKILL)
 
@@ -78,9 +77,9 @@ async def _terminate(process: Process) -> None:
 
 
 async def run_command(*command: str, fine: Collection[int] = (0,)) -> bytes:
-    """Its standard output. Raises ShoalError with what it complains of where its exit code is not `fine`.
+    """Run a command and return its stdout. Raises ShoalError with its stderr if the exit code is not in `fine`.
 
-    It ends with the daemon, whose next start removes what it was writing.
+    The process dies with the daemon, which removes any partial output at its next start.
     """
     with create_stderr_file() as file:
         async with spawn_process(

@@ -1,4 +1,4 @@
-"""Repositories of restic on other nodes' disks (depot.py), asked over their peer ports."""
+"""Accesses the restic repositories that nodes host (worker/backups/depot.py) through their peer ports."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from worker.backups.depot import REPOSITORIES_PATH, RepoFile
 from worker.sharing.peers import CONNECT_TIMEOUT, PeerClient
 
 REPO_ERRORS = (aiohttp.ClientError, TimeoutError, OSError, ShoalError)
-_RESPONSE_TIMEOUT = 30.0  # seconds in which a node must answer, or take another piece of what it gets
-_FILE_WRITE_TIMEOUT = 300.0  # seconds in which it must have a whole file on its disk
+_RESPONSE_TIMEOUT = 30.0  # seconds for a node to respond or accept the next chunk
+_FILE_WRITE_TIMEOUT = 300.0  # seconds for a node to write a whole file to disk
 _IDLE_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT, sock_read=_RESPONSE_TIMEOUT)
 
 
 class RepoClient:
-    """What the node at `place` keeps of a target. All methods raise one of FAILURES; use them inside `peers.use()`."""
+    """Accesses a target's repository on the node `place`. Use it inside `peers.use()`. All methods may raise REPO_ERRORS."""
 
     def __init__(self, peers: PeerClient, place: NodeLocation, target: str) -> None:
         self.node = place
@@ -41,7 +41,7 @@ class RepoClient:
         return self._request(method, file, headers=headers, timeout=_IDLE_TIMEOUT)
 
     async def put(self, file: str, size: int, chunks: AsyncIterator[bytes]) -> None:
-        """Return once it is on the node's disk."""
+        """Upload a file, and return once it is on the node's disk."""
         async with asyncio.timeout(_RESPONSE_TIMEOUT) as limit:
             headers = {"Content-Length": str(size)}
             async with self._request("POST", file, data=_with_chunk_timeout(chunks, limit), headers=headers):
@@ -58,7 +58,7 @@ class RepoClient:
 
 
 async def _with_chunk_timeout(chunks: AsyncIterator[bytes], limit: asyncio.Timeout) -> AsyncIterator[bytes]:
-    """The node has time for each piece; for as long as the next one takes to come here, it cannot help it."""
+    """Yield the chunks with a timeout for each. Time spent waiting for the source does not count against the receiving node."""
     clock = asyncio.get_running_loop().time
     limit.reschedule(None)
     async for chunk in chunks:

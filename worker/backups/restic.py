@@ -1,4 +1,4 @@
-"""restic as this node runs it: where, as whom, with which accounts; and what its complaints mean for users."""
+"""Runs restic with a target's credentials, and translates its failures into actionable errors."""
 
 from __future__ import annotations
 
@@ -31,9 +31,10 @@ from worker.backups.road import ResticProxy
 from worker.images.jobs import child_environment
 from worker.sharing.peers import PeerClient
 
-_EXIT_NO_REPOSITORY, _EXIT_LOCKED, _EXIT_WRONG_KEY = 10, 11, 12  # exit codes since restic 0.17; it had 1 for all before
+# since restic 0.17; earlier versions always exit with 1
+_EXIT_NO_REPOSITORY, _EXIT_LOCKED, _EXIT_WRONG_KEY = 10, 11, 12
 DELETE_FORBIDDEN_MESSAGE = "blob not removed, server response: 403"
-_KNOWN_ERRORS: Sequence[tuple[str, int, type[ShoalError], str]] = (  # what restic says, its exit code, and what we do
+_KNOWN_ERRORS: Sequence[tuple[str, int, type[ShoalError], str]] = (  # stderr text, exit code, error type, message
     ("wrong password", _EXIT_WRONG_KEY, Forbidden, "the key does not open the repository at {place}: give the right one by --key-file"),
     ("is there a repository at", _EXIT_NO_REPOSITORY, NotFound, "there is no repository at {place}, or it cannot be read: {said}"),
     ("already locked", _EXIT_LOCKED, Conflict,
@@ -48,8 +49,11 @@ _ERROR_PREFIX = re.compile(r"^(Fatal: |Error: )+")
 
 
 class Restic:
-    """One repository, as the node `machine` uses it; by `peers` where nodes of the cluster keep it. `behind`: why some of them did not get
-    all that was written."""
+    """Runs restic on one repository, with `machine` as the host name.
+
+    `peers` is needed for cluster-hosted repositories. `failed_nodes` holds the errors of the hosting nodes that missed writes in
+    the last run.
+    """
 
     def __init__(self, settings: Settings, machine: str, target: Target, peers: PeerClient | None = None) -> None:
         self.failed_nodes: Mapping[RepoClient, Exception] = {}
@@ -63,10 +67,11 @@ class Restic:
     async def stream_lines(
         self, *arguments: str, name: str = "", folder: Path | None = None
     ) -> AsyncGenerator[bytes, None]:
-        """What it writes, line by line. `folder` is /volumes/NAME to it. Raises ShoalError where it fails.
+        """Run restic and yield its output lines. `folder` is mounted at /volumes/NAME. Raises ShoalError on failure.
 
-        If the repository is locked, stale locks are removed and the command runs once more. `restic unlock` removes a lock only if its
-        process on this node has exited, or if it was not refreshed for 30 minutes. Live processes refresh their locks every 5 minutes.
+        If the repository is locked, stale locks are removed and the command runs once more. `restic unlock` removes a lock only
+        if its process on this node has exited, or if it was not refreshed for 30 minutes. Live processes refresh their locks
+        every 5 minutes.
         """
         try:
             async with aclosing(self._run_once(*arguments, name=name, folder=folder)) as output:
@@ -116,7 +121,7 @@ class Restic:
         return b"\n".join([line async for line in self.stream_lines(*arguments)])
 
     async def stream_json(self, *arguments: str, name: str, folder: Path) -> AsyncGenerator[dict[str, Any], None]:
-        """Its messages with --json."""
+        """Run restic with --json and yield its decoded messages."""
         async for line in self.stream_lines("--json", *arguments, name=name, folder=folder):
             if line.startswith(b"{"):
                 yield msgspec.json.decode(line, type=dict[str, Any])
@@ -134,7 +139,7 @@ class Restic:
 
 
 def translate_restic_error(code: int, complaint: str, place: str) -> ShoalError:
-    """An error with a sentence for what restic said at its end."""
+    """Convert restic's exit code and stderr into a user-facing error."""
     said = " ".join(
         _ERROR_PREFIX.sub("", line) for line in complaint.partition("\nIs there a")[0].splitlines() if line.strip()
     )

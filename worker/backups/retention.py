@@ -1,4 +1,4 @@
-"""What becomes of old backups: those that a plan does not keep are removed, and their space is freed by one node at a time."""
+"""Applies retention policies: forgets expired snapshots, and elects one node to prune each repository."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from common.errors import Conflict
 from worker.backups.restic import DELETE_FORBIDDEN_MESSAGE, Restic, translate_restic_error
 from worker.backups.series import assign_series
 
-MAX_LOCK_RETRIES = 5  # times that old backups are tried to be removed while others use the repository
-LOCK_RETRY_DELAY = 20.0  # seconds between them
+MAX_LOCK_RETRIES = 5
+LOCK_RETRY_DELAY = 20.0  # seconds
 FORGET_BATCH_SIZE = 1000  # snapshot IDs per command line
-PRUNER_ACTIVITY_WINDOW = timedelta(days=7)  # a node that has saved nothing for so long looks after no repository
+PRUNER_ACTIVITY_WINDOW = timedelta(days=7)  # a node with no backup this recent is not elected to prune
 
 
 class _Snapshot(msgspec.Struct, frozen=True):
@@ -26,14 +26,14 @@ class _Snapshot(msgspec.Struct, frozen=True):
 
 
 class _ForgetGroup(msgspec.Struct, frozen=True):
-    """What `restic forget` says of one volume."""
+    """Holds the result of `restic forget` for one volume."""
 
     keep: list[_Snapshot] | None = None
     remove: list[_Snapshot] | None = None
 
 
 class NodeSnapshot(Protocol):
-    """A snapshot."""
+    """Exposes the snapshot fields that `elect_pruner` needs."""
 
     @property
     def node(self) -> str: ...
@@ -43,10 +43,10 @@ class NodeSnapshot(Protocol):
 
 
 async def forget_expired(restic: Restic, path: str, tag: str, keep: Mapping[str, int]) -> None:
-    """Raises Conflict where others use the repository, and Forbidden where it lets nothing be removed."""
+    """Forget the snapshots that `keep` does not retain. Raises Conflict if the repository is locked, or Forbidden if it is append-only."""
     if not keep:
         return
-    await restic.run("unlock")  # what killed runs left; those of living ones stay
+    await restic.run("unlock")  # removes only stale locks
     periods = [f"--keep-{name}={count}" for name, count in keep.items()]
     selection = "--tag", tag, "--path", path, "--group-by", "paths"
     output = await restic.run("forget", "--dry-run", "--no-lock", "--json", *selection, *periods)
@@ -56,7 +56,7 @@ async def forget_expired(restic: Restic, path: str, tag: str, keep: Mapping[str,
         return
     for start in range(0, len(expired), FORGET_BATCH_SIZE):
         await restic.run("forget", *expired[start : start + FORGET_BATCH_SIZE])
-    if not (await _list_snapshot_ids(restic)).isdisjoint(expired):  # restic 0.18 says nothing of it
+    if not (await _list_snapshot_ids(restic)).isdisjoint(expired):  # restic 0.18 does not report this failure
         raise translate_restic_error(1, DELETE_FORBIDDEN_MESSAGE, restic.location)
 
 
@@ -76,12 +76,12 @@ async def _list_snapshot_ids(restic: Restic) -> set[str]:
 
 
 async def prune(restic: Restic) -> None:
-    """Raises Conflict where others use the repository."""
+    """Free the space of forgotten snapshots. Raises Conflict if the repository is locked."""
     await restic.run("prune")
 
 
 async def retry_while_locked(work: Callable[[], Awaitable[None]]) -> None:
-    """Again while others use the repository. Raises Conflict once it was often enough."""
+    """Run `work`, retrying while the repository is locked. Raises Conflict when the retries are exhausted."""
     for _ in range(MAX_LOCK_RETRIES):
         try:
             await work()
@@ -92,6 +92,6 @@ async def retry_while_locked(work: Callable[[], Awaitable[None]]) -> None:
 
 
 def elect_pruner(found: Collection[NodeSnapshot], now: datetime | None = None) -> str:
-    """The id of the node that looks after the repository: all that save there agree on it, and another one follows one that is gone."""
+    """Return the lowest ID among the nodes with recent backups. All nodes agree on it, and an inactive node is eventually replaced."""
     since = (now or datetime.now(UTC)) - PRUNER_ACTIVITY_WINDOW
     return min((one.node for one in found if one.time >= since), default="")

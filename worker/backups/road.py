@@ -1,7 +1,7 @@
-"""The way of one run of restic to a repository that nodes of the cluster keep: a server of its REST protocol on the loopback.
+"""Proxies one restic run to a cluster-hosted repository, by serving restic's REST protocol on the loopback interface.
 
-What restic writes goes to all these nodes at once, and it finds what any of them has. A node that fails gets nothing more in this run: it
-would have lists of what it has not. It gets all of it later (care.py).
+Writes go to all hosting nodes concurrently, and reads use any node that has the file. A node that fails is excluded for the rest
+of the run, so that it never stores an index of data that it lacks. RepoSync (worker/backups/care.py) repairs it later.
 """
 
 from __future__ import annotations
@@ -26,12 +26,15 @@ from worker.sharing.peers import PeerClient
 
 _REST_V2_CONTENT_TYPE = "application/vnd.x.restic.rest.v2"
 _FORWARDED_HEADERS = "Content-Length", "Content-Range"
-_MAX_BUFFERED_CHUNKS = 4  # pieces that may wait for a node before the others wait, too
+_MAX_BUFFERED_CHUNKS = 4  # per node, before it slows down the others
 _USER = "shoal"
 
 
 class ResticProxy:
-    """`behind`: why a node gets nothing more. `failure`: why restic cannot go on; `stop` is called then."""
+    """Serves one restic run.
+
+    `failed_nodes` holds each excluded node's error. On a fatal error, `failure` is set and `stop_restic` is called.
+    """
 
     def __init__(self, peers: PeerClient, target: Target) -> None:
         self.failed_nodes: dict[RepoClient, Exception] = {}
@@ -39,12 +42,12 @@ class ResticProxy:
         self.stop_restic: Callable[[], None] = lambda: None
         self._peers = peers
         self._remotes = [RepoClient(peers, place, target.name) for place in target.places]
-        self._lock_files: set[tuple[RepoClient, str]] = set()  # of this run, and where they are
+        self._lock_files: set[tuple[RepoClient, str]] = set()  # lock files that this run created, per node
         self._password = secrets.token_urlsafe(24)
 
     @asynccontextmanager
     async def serve(self) -> AsyncIterator[str]:
-        """The repository's address for restic, while the block runs."""
+        """Serve while the block runs, and yield the repository URL for restic."""
         app = http.create_application()
         app.middlewares.append(self._authenticate)
         app.router.add_post("/", _handle_create)
@@ -61,20 +64,20 @@ class ResticProxy:
                 yield f"rest:http://{_USER}:{self._password}@127.0.0.1:{at.getsockname()[1]}/"
             finally:
                 await http.shutdown_server(runner)
-                for remote, file in self._lock_files:  # restic was killed, or the node is full
+                for remote, file in self._lock_files:  # left over if restic was killed or a node was excluded
                     with suppress(*REPO_ERRORS):
                         await remote.remove(file)
 
     @web.middleware
     async def _authenticate(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
-        """Other users of this machine reach the loopback, too."""
+        """Require this run's password, because other local users can also reach the loopback interface."""
         wanted = b"Basic " + b64encode(f"{_USER}:{self._password}".encode())
         if not hmac.compare_digest(request.headers.get("Authorization", "").encode(), wanted):
             raise Unauthorized("this address is for one run of restic")
         return await handler(request)
 
     def _require_available_nodes(self) -> list[RepoClient]:
-        """Raises what keeps the last one away where none is left."""
+        """Return the nodes that have not failed. If none is left, abort the run with the type of the last error."""
         found = [remote for remote in self._remotes if remote not in self.failed_nodes]
         if not found:
             last = [*self.failed_nodes.values()][-1:]
@@ -96,7 +99,7 @@ class ResticProxy:
         return error
 
     async def _handle_list(self, request: web.Request) -> web.Response:
-        """Of all that any node has."""
+        """List the union of the files on all available nodes."""
         found: dict[str, int] = {}
         for remote in self._require_available_nodes():
             try:
@@ -120,7 +123,7 @@ class ResticProxy:
             return response
 
     async def _read_chunk(self, remote: RepoClient, answer: aiohttp.ClientResponse) -> bytes:
-        """restic asks again where an answer was cut: another node then gives it."""
+        """Read the next chunk. If the node fails, restic retries the truncated request and another node serves it."""
         try:
             return await answer.content.readany()
         except REPO_ERRORS as error:
@@ -132,7 +135,10 @@ class ResticProxy:
     async def _open_on_any_node(
         self, request: web.Request, stack: AsyncExitStack
     ) -> tuple[RepoClient, aiohttp.ClientResponse]:
-        """The answer of the first node that has the file. Raises NotFound where surely none has it."""
+        """Return the response of the first node that has the file.
+
+        Raises NotFound if no node has it, or Unavailable if a failed node might.
+        """
         file = request.match_info["file"]
         headers = {"Range": request.headers["Range"]} if "Range" in request.headers else {}
         for remote in self._require_available_nodes():
@@ -151,7 +157,7 @@ class ResticProxy:
         raise NotFound(f"no node has {file}")
 
     async def _handle_upload(self, request: web.Request) -> web.Response:
-        """To all nodes that are there."""
+        """Upload the file to all available nodes."""
         file, size = request.match_info["file"], request.content_length or 0
         branches = [(remote, _UploadBuffer()) for remote in self._require_available_nodes()]
         try:
@@ -163,7 +169,7 @@ class ResticProxy:
                         await branch.add(chunk)
                 for _, branch in branches:
                     await branch.add(b"")
-        except BaseExceptionGroup as errors:  # restic has gone
+        except BaseExceptionGroup as errors:  # restic disconnected
             raise next(leaf_exceptions(errors)) from None
         self._require_available_nodes()
         return http.empty_response(200)
@@ -179,7 +185,7 @@ class ResticProxy:
             branch.close()
 
     async def _handle_delete(self, request: web.Request) -> web.Response:
-        """But for locks, only while all nodes are there: what one still had would come back."""
+        """Delete a file. Except for locks, this requires all nodes to be available, or the file would be copied back later."""
         file = request.match_info["file"]
         self._check_removal(file)
         for remote in [remote for remote in self._remotes if remote not in self.failed_nodes]:
@@ -203,7 +209,7 @@ class ResticProxy:
 
 
 class _UploadBuffer:
-    """A file on its way to one node, which may end before the file does."""
+    """Buffers an upload for one node. Chunks are dropped once that node's transfer has ended."""
 
     def __init__(self) -> None:
         self._queue: asyncio.Queue[bytes] = asyncio.Queue(_MAX_BUFFERED_CHUNKS)
@@ -218,14 +224,14 @@ class _UploadBuffer:
             yield chunk
 
     def close(self) -> None:
-        """Who waits to add something goes on."""
+        """Discard the buffered chunks, which unblocks a waiting producer."""
         self._closed = True
         while not self._queue.empty():
             self._queue.get_nowait()
 
 
 async def _handle_create(_: web.Request) -> web.Response:
-    """Nodes make folders with the first file."""
+    """Acknowledge repository creation. The nodes create the directories when the first file arrives."""
     return http.empty_response(200)
 
 

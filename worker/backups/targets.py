@@ -1,6 +1,7 @@
-"""Where backups go: repositories of restic, with their keys and accounts. This node's own are kept in one file, which only root reads.
+"""Stores backup targets: restic repositories with their keys and credentials.
 
-Those that the managers keep are given to the node as long as it needs them, and no file has them: only that a repository was there.
+Local targets are kept in a file that only root can read. Cluster targets are assigned by the managers and stay in memory; the
+only thing persisted about them is that their repository was initialized.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ T = TypeVar("T")
 
 
 class TargetStore:
-    """`given`: those that the managers have given to this node, by name."""
+    """Resolves and stores targets. `assigned` holds the cluster targets that the managers sent to this node, by name."""
 
     def __init__(self, folder: Path) -> None:
         self.assigned: Mapping[str, Target] = {}
@@ -34,11 +35,11 @@ class TargetStore:
         self._initialized_file = folder / "begun.json"
 
     def list(self) -> Sequence[Target]:
-        """This node's own, by name."""
+        """Return the local targets, sorted by name."""
         return sorted(self._read().values(), key=lambda target: target.name)
 
     def find(self, text: str) -> Target:
-        """By name, folder or address; one that nobody has used yet is new. Raises NotFound, InvalidArgument."""
+        """Resolve a name, directory or URL. An unknown directory or URL yields a new target. Raises NotFound or InvalidArgument."""
         if not text:
             raise InvalidArgument("no target is given, and no plan says one: name it by --to or --from")
         if text in self.assigned:
@@ -54,17 +55,20 @@ class TargetStore:
         return _find_by_repository(known, text) or Target(name=text, repository=validate_local_repository(text))
 
     def find_key(self, repository: str) -> str:
-        """Where this node knows it."""
+        """Return the repository's key if a local target has it, otherwise ""."""
         before = _find_by_repository(self._read(), repository)
         return before.key if before else ""
 
     def resolve_cluster_target(self, target: Target) -> Target:
-        """One of the managers', with what this node knows of its repository."""
+        """Mark a target as a cluster target, and fill in whether this node has seen its repository initialized."""
         begun = _repository_digest(target.repository) in _read_json(self._initialized_file, set[str], set())
         return replace(target, begun=begun, shared=True)
 
     def add(self, target: Target) -> Target:
-        """As it is kept. Raises Conflict, InvalidArgument. The key of a repository that was used without a name is taken over."""
+        """Store a local target and return it. Raises Conflict or InvalidArgument.
+
+        If the repository was used before, its key is inherited unless the target specifies one.
+        """
         validate_target(target)
         validate_local_repository(target.repository)
         known = self._read()
@@ -89,7 +93,7 @@ class TargetStore:
             )
 
     def remove(self, name: str) -> None:
-        """Raises NotFound. The repository itself stays as it is."""
+        """Remove a local target, leaving its repository intact. Raises NotFound."""
         known = self._read()
         if name not in known:
             raise NotFound(f"no target is named {name!r}: `shoal volume target ls` shows all", ("target", name))
@@ -116,18 +120,18 @@ def _find_by_repository(known: dict[str, Target], repository: str) -> Target | N
 
 
 def _repository_digest(repository: str) -> str:
-    """Says that a repository is the same, and not which: its address may hold a password."""
+    """Identify a repository without revealing its URL, which may contain a password."""
     return hashlib.sha256(repository.encode()).hexdigest()[:32]
 
 
 def validate_target(target: Target) -> None:
-    """Raises InvalidArgument."""
+    """Raise InvalidArgument if the target's name or repository is invalid."""
     check_name("target", target.name)
     validate_repository(target.repository)
 
 
 def validate_local_repository(text: str) -> str:
-    """For a target of this node alone. Raises InvalidArgument."""
+    """Validate the repository of a local target, which cannot be cluster-hosted. Raises InvalidArgument."""
     if text.startswith(NODES_PREFIX):
         raise InvalidArgument(
             f"only a cluster's managers know its nodes: use `shoal volume target add NAME {text}` on one, and NAME"
@@ -136,7 +140,7 @@ def validate_local_repository(text: str) -> str:
 
 
 def validate_repository(text: str) -> str:
-    """Raises InvalidArgument."""
+    """Return `text` if it is a usable repository path or URL. Raises InvalidArgument otherwise."""
     if not text.startswith("/") and not text.partition(":")[2]:
         raise InvalidArgument(
             f"{text!r} is no place for backups: use a folder's whole path, or an address as s3:, sftp: or rest:"

@@ -1,4 +1,4 @@
-"""What this node tells of its backups by a plan: to the doctor, and to Prometheus."""
+"""Reports the status of backups as doctor findings, volume states and Prometheus metrics."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from worker.backups.backups import BackupProgress
 from worker.backups.plans import ActivePlan
 from worker.backups.timing import backup_interval, is_overdue
 
-_WARNING_THRESHOLD = 3  # failures in a row: one may be a line that was cut for a moment
+_WARNING_THRESHOLD = 3  # consecutive failures; a single one may be a brief network outage
 
 
 def backup_findings(followed: Mapping[str, ActivePlan], now: float) -> Iterator[Finding]:
@@ -39,7 +39,7 @@ def _format_interval(seconds: float) -> str:
 
 
 def backup_states(followed: Mapping[str, ActivePlan], running: Mapping[str, BackupProgress]) -> dict[str, VolumeState]:
-    """What there is to say of backups, by volume."""
+    """Return the backup-related fields of each volume's state, by volume name."""
     found = {
         name: VolumeState(
             backed_up=datetime.fromtimestamp(one.saved.began, UTC),

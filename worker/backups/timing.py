@@ -1,4 +1,4 @@
-"""When a volume is saved next. Pure functions of what is known of it; times are Unix seconds."""
+"""Computes when backups are due. All functions are pure, and times are Unix seconds."""
 
 from __future__ import annotations
 
@@ -10,15 +10,18 @@ import msgspec
 from common.backoff import backoff_delay
 from common.model import BackupPlan
 
-DEFAULT_INTERVAL = 24 * 3600.0  # seconds between backups where a plan does not say it
-MIN_RETRY_DELAY, MAX_RETRY_DELAY = 60.0, 3600.0  # seconds until the next try after failures
-PRUNE_INTERVAL = DEFAULT_INTERVAL  # between two times that a repository's space is freed
+DEFAULT_INTERVAL = 24 * 3600.0  # seconds
+MIN_RETRY_DELAY, MAX_RETRY_DELAY = 60.0, 3600.0  # seconds
+PRUNE_INTERVAL = DEFAULT_INTERVAL
 
 
 class BackupStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """What became of a volume's plan. `since`: when it began to be followed here. `began`: when the last backup began that went well, 0
-    where there is none, with its `seconds` and the volume's `size` in bytes. `tried`: when the last one began. `trouble`: why it failed, or
-    why old ones stayed."""
+    """Records the outcome of a volume's backup plan.
+
+    `since` is when this node took over the plan. `began` is the start of the last successful backup (0 if none), `seconds` its
+    duration and `size` the volume's size in bytes. `tried` is the start of the last attempt, and `trouble` the last backup or
+    retention error.
+    """
 
     target: str
     since: float
@@ -31,7 +34,11 @@ class BackupStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def next_backup_time(plan: BackupPlan, name: str, saved: BackupStatus) -> float:
-    """At the same distance from the beginning of time, other volumes at others: a restart neither doubles nor skips one."""
+    """Return when the next backup is due, with exponential backoff after failures.
+
+    Backups fall on a fixed grid with a per-volume offset, so volumes are staggered and a restart neither repeats nor skips a
+    backup.
+    """
     every = backup_interval(plan)
     if saved.failures:
         return saved.tried + backoff_delay(
@@ -44,10 +51,10 @@ def next_backup_time(plan: BackupPlan, name: str, saved: BackupStatus) -> float:
 
 
 def backup_interval(plan: BackupPlan) -> float:
-    """Seconds between two backups."""
+    """Return the seconds between backups."""
     return plan.every / 1e9 or DEFAULT_INTERVAL
 
 
 def is_overdue(plan: BackupPlan, saved: BackupStatus, now: float) -> bool:
-    """Whether the last good one is too old: one was left out, and the next one, too."""
+    """Return whether two intervals have passed without a successful backup."""
     return now - (saved.began or saved.since) > 2 * backup_interval(plan)

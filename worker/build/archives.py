@@ -1,7 +1,7 @@
-"""Archives as contexts, known by the digests of their bytes: the files of one that came before need not be hashed again.
+"""Identifies build contexts sent as archives by their digest, so that the files of a known archive are not hashed again.
 
-A small one is not even unpacked unless a step needs its files. Unpacking and hashing in another process, and removing the files, would be
-a third of a build from the cache.
+A small archive is not unpacked unless a step needs its files. Unpacking, hashing and removing them would take a third of a fully
+cached build.
 """
 
 from __future__ import annotations
@@ -16,18 +16,18 @@ from worker.build.base import BuildContext
 from worker.build.contexts import prepend_bytes, receive_context
 from worker.build.helpers import HelperPool
 
-_MAX_BUFFERED_SIZE = 1 << 20  # bytes that are held in memory
-_MAX_CACHED, _MAX_CACHED_LENGTH = 200, 16 << 10  # archives, and characters of their Dockerfiles
+_MAX_BUFFERED_SIZE = 1 << 20  # bytes
+_MAX_CACHED, _MAX_CACHED_LENGTH = 200, 16 << 10  # cache entries; characters per Dockerfile
 
 
 class ArchiveContexts:
     def __init__(self) -> None:
-        self._dockerfiles: dict[str, str] = {}  # by identity, the longest unused first
+        self._dockerfiles: dict[str, str] = {}  # by archive digest, in LRU order
 
     async def receive(
         self, body: AsyncIterator[bytes], folder: Path, name: str, helpers: HelperPool, room: int
     ) -> tuple[str, BuildContext]:
-        """The text of the Dockerfile `name`, and the context in the empty `folder`. Raises InvalidArgument."""
+        """Return the text of the Dockerfile `name` and a context in the empty `folder`. Raises InvalidArgument."""
         start, digest = bytearray(), hashlib.sha256(encode_record(name.encode(errors="surrogatepass")))
         body = _tee_chunks(body, digest.update)
         async for chunk in body:

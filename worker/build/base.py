@@ -1,6 +1,6 @@
-"""The builder's boundary: what a build is asked for, what it asks its client for, and what it tells while it goes on.
+"""Defines the builder's interface: build requests, callbacks to the client, and progress events.
 
-Both frontends (the classic POST /build and BuildKit's) stand on this. Nothing here knows HTTP.
+Both frontends (the classic POST /build and BuildKit) use it. Nothing here depends on HTTP.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class BuildFailed(ShoalError):
-    """A command of the Dockerfile failed. `exit_code` as a shell gives it."""
+    """A Dockerfile command failed. `exit_code` follows shell conventions."""
 
     code, status = "build_failed", 500
 
@@ -34,12 +34,14 @@ class BuildFailed(ShoalError):
 
 
 class BuildContext(msgspec.Struct, frozen=True, kw_only=True):
-    """A folder that COPY, ADD and `--mount=type=bind` may read; symbolic links in it lead nowhere outside.
+    """A directory that COPY, ADD and `--mount=type=bind` can read. Symbolic links in it cannot escape it.
 
-    It stays its maker's and must not change while a build reads it: take it from `Builder.workspace()`. `ignore`: the lines of a
-    .dockerignore, to be applied here; None where the client has applied its own. `identity`: the same in two builds only where the
-    files are; empty where nobody knows. `fill`: to be awaited before the folder is read, which may be empty until then.
-    `whole`: gives all of it, where this one has only what the Dockerfile itself reads (reach.py).
+    Its creator owns it and must not change it during a build; get one from `Builder.workspace()`.
+
+    * `ignore`: .dockerignore lines to apply here, or None if the client has already applied them.
+    * `identity`: equal in two builds only if the files are equal; empty if unknown.
+    * `fill`: must be awaited before reading the directory, which may be empty until then.
+    * `whole`: fetches the full context, if this one has only the paths that the Dockerfile reads (worker/build/reach.py).
     """
 
     folder: Path
@@ -50,13 +52,16 @@ class BuildContext(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """One build. `dockerfile` is its text; `dockerfile_name` names it in messages.
+    """The parameters of one build. `dockerfile` is the text, and `dockerfile_name` is used in messages.
 
-    `args`: None takes the Dockerfile's default. `contexts`: further ones by name (`--build-context`), a folder or the reference of an
-    image. `no_cache_filter`: names of stages that are built anew. `network`: default, none, host or the name of a network.
-    `resources`: limits of each RUN; `shm_size` in bytes. `squash`: all that is added to the base image is one layer.
-    `cache_from`: references of images whose layers may be used; with `cache_from_only` what is not of them is built anew.
-    `every_stage`: all stages up to the target are built and become images, as with Docker's classic builder.
+    * `args`: a value of None selects the Dockerfile's default.
+    * `contexts`: named contexts (`--build-context`), each a directory or an image reference.
+    * `no_cache_filter`: names of stages that bypass the cache.
+    * `network`: default, none, host or a network name.
+    * `resources`, `shm_size` (bytes): limits for each RUN.
+    * `squash`: merge everything added to the base image into one layer.
+    * `cache_from`: images whose layers may be reused. With `cache_from_only`, all other steps are rebuilt.
+    * `every_stage`: build all stages up to the target and make images of them, like Docker's classic builder.
     """
 
     dockerfile: str
@@ -81,23 +86,23 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BuildClient(Protocol):
-    """Who wants the build, for what only the client has."""
+    """Provides what only the client of a build has: secrets, registry credentials and SSH agents."""
 
     async def get_secret(self, id: str) -> bytes | None:
-        """None where the client has no such secret. Never kept: neither in a layer nor in the cache nor in a log."""
+        """Return the secret, or None if the client does not have it. It is never stored in a layer, the cache or a log."""
 
     async def get_credentials(self, registry: str) -> Credentials:
-        """For pulling from a registry (its domain); NOBODY without."""
+        """Return the credentials for pulling from a registry domain, or anonymous ones."""
 
     async def has_ssh_agent(self, id: str) -> bool:
-        """Whether the client offers an SSH agent, or keys, by this id."""
+        """Return whether the client offers an SSH agent or keys under this id."""
 
     async def forward_ssh_agent(self, id: str, reader: StreamReader, writer: StreamWriter) -> None:
-        """Carry bytes between a connection and the client's agent until one of them ends."""
+        """Relay bytes between a connection and the client's SSH agent until either side closes."""
 
 
 class StaticBuildClient:
-    """A client that has said all beforehand."""
+    """A client whose secrets and credentials were all supplied up front."""
 
     def __init__(self, secrets: Mapping[str, bytes] | None = None, accounts: Mapping[str, Credentials] | None = None):
         self._secrets = secrets or {}
@@ -117,11 +122,11 @@ class StaticBuildClient:
 
 
 class BuildStep(msgspec.Struct, frozen=True, kw_only=True):
-    """One instruction of a needed stage, or another piece of work with a name of its own (number 0: "exporting to image").
+    """One instruction of a planned stage, or other named work such as "exporting to image" (`number` 0).
 
-    `id`: "sha256:…", unique in the build, the same for the same step of the next build. `inputs`: ids of the steps it waits for.
-    `number` counts through all needed stages from 1, `stage_number` through its own; `stage` is the stage's name, or "stage-0";
-    empty where there is only one. `text` is the instruction as it was written, on one line.
+    `id` is a digest that is unique within the build and stable across builds. `inputs` are the ids of the steps it waits for.
+    `number` counts from 1 across all planned stages, and `stage_number` within the step's own stage. `stage` is the stage's name,
+    such as "stage-0" if it has none, and is empty in a single-stage build. `text` is the instruction as written, on one line.
     """
 
     id: str
@@ -132,12 +137,12 @@ class BuildStep(msgspec.Struct, frozen=True, kw_only=True):
     stage: str = ""
     stage_number: int = 0
     stage_total: int = 0
-    runs: bool = False  # a container: RUN
-    line: int = 0  # of the Dockerfile, from 1; 0 for what has no line in it
+    runs: bool = False  # whether it runs a container (RUN)
+    line: int = 0  # 1-based Dockerfile line, or 0 if none
 
 
 class Planned(msgspec.Struct, frozen=True, tag=True):
-    """First of all events: every step there will be, in the Dockerfile's order."""
+    """The first event of a build, which lists all planned steps in Dockerfile order."""
 
     steps: tuple[BuildStep, ...]
 
@@ -148,13 +153,13 @@ class Started(msgspec.Struct, frozen=True, tag=True):
 
 
 class Cached(msgspec.Struct, frozen=True, tag=True):
-    """The step's result was there already; Done follows."""
+    """The step's result was found in the cache. A Done event follows."""
 
     step: BuildStep
 
 
 class Log(msgspec.Struct, frozen=True, tag=True):
-    """Output of a step, as it came (pieces of lines): `stream` 1 standard output, 2 standard error."""
+    """A chunk of a step's output, not split on lines. `stream` is 1 for stdout and 2 for stderr."""
 
     step: BuildStep
     stream: int
@@ -162,18 +167,18 @@ class Log(msgspec.Struct, frozen=True, tag=True):
 
 
 class Transfer(msgspec.Struct, frozen=True, tag=True):
-    """How far a part of a step is (a layer of a pull, a download): bytes; `total` 0 where it is not known."""
+    """Reports the progress of a layer pull or a download, in bytes. `total` is 0 if unknown."""
 
     step: BuildStep
     name: str
     status: str
     current: int = 0
     total: int = 0
-    message: dict[str, object] = {}  # Docker's own progress message, where there is one
+    message: dict[str, object] = {}  # the original Docker progress message, if any
 
 
 class Done(msgspec.Struct, frozen=True, tag=True):
-    """`result`: 12 hex digits that name what the step made, for people to see."""
+    """The step finished. `result` is a 12-digit hex id of its output, for display."""
 
     step: BuildStep
     at: datetime
@@ -181,14 +186,14 @@ class Done(msgspec.Struct, frozen=True, tag=True):
 
 
 class Kept(msgspec.Struct, frozen=True, tag=True):
-    """The stage that ended with this step, which is not the target's, is the image `id` now; "" where it failed, and nothing needs it."""
+    """The non-target stage ending with this step was saved as image `id`, which is empty if an unneeded stage failed."""
 
     step: BuildStep
     id: str
 
 
 class Failed(msgspec.Struct, frozen=True, tag=True):
-    """The step that failed the build; `Builder.build` raises the same. `code`: a command's exit code, elsewise 0."""
+    """The step failed; `Builder.build` raises the same error. `code` is the command's exit code, or 0 for other errors."""
 
     step: BuildStep
     at: datetime
@@ -197,7 +202,7 @@ class Failed(msgspec.Struct, frozen=True, tag=True):
 
 
 class Warned(msgspec.Struct, frozen=True, tag=True):
-    """What is odd about the Dockerfile; `line` from 1, 0 where none is meant."""
+    """A warning about the Dockerfile. `line` is 1-based, or 0 if no line applies."""
 
     message: str
     line: int = 0
@@ -207,9 +212,9 @@ BuildEvent = Planned | Started | Cached | Log | Transfer | Done | Kept | Failed 
 
 
 class ProgressCallback(Protocol):
-    """Who watches a build. Events of steps that run side by side are mixed; those of one step come in order.
+    """Receives build events. Events of concurrent steps are interleaved, but each step's events arrive in order.
 
-    It must not wait: what a slow reader cannot take is queued by the one who reads (and bounded there).
+    It must not block. The receiver is responsible for a bounded queue if its reader is slow.
     """
 
     def __call__(self, event: BuildEvent) -> None: ...
@@ -217,16 +222,16 @@ class ProgressCallback(Protocol):
 
 class Builder(Protocol):
     def mount_image(self, image: str) -> AbstractAsyncContextManager[Path]:
-        """The root file system of an image, to be read while the block lasts. Raises NotFound."""
+        """Mount an image's root file system for reading during the block. Raises NotFound."""
 
     def workspace(self) -> AbstractAsyncContextManager[Path]:
-        """A new, empty folder of this build alone, for a context; gone with all in it when the block ends, also after a crash."""
+        """Provide an empty, private directory for a context. It is removed when the block exits, or after a crash."""
 
     def persistent_workspace(self, name: str) -> AbstractAsyncContextManager[Path]:
-        """The same, but with what an earlier build has left in it by this name; others may use it when the block ends."""
+        """Provide exclusive use of a directory that keeps its contents across builds under this name."""
 
     def helper_pool(self) -> HelperPool:
-        """Processes for a build's file work, to be entered: one is warm where a build was here a moment ago."""
+        """Return a pool of helper processes, to be entered. It reuses the warm process of a recent build."""
 
     async def build(
         self,
@@ -237,9 +242,8 @@ class Builder(Protocol):
         helpers: HelperPool | None = None,
         leftovers: IntermediateContainers | None = None,
     ) -> str:
-        """Build and tag; return the image's id. Cancelling it leaves nothing but what the cache may use.
+        """Build and tag an image and return its id. A canceled build leaves only cache entries behind.
 
-        `helpers`: where the caller has some at work already. `leftovers`: who makes containers of commands that have run.
-
-        Raises ShoalError: InvalidArgument with the Dockerfile's line, NotFound (base image, file), BuildFailed for a command that failed.
+        `helpers` is a pool that the caller already uses. `leftovers` keeps the containers of RUN commands. Raises ShoalError:
+        InvalidArgument with the Dockerfile line, NotFound for a base image or file, BuildFailed for a failed command.
         """

@@ -1,4 +1,4 @@
-"""Images that a build stands on or copies from: found here or pulled, and held while the build lasts."""
+"""Finds or pulls the images that a build starts from or copies from, and pins them until the build ends."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class BaseImages:
-    """One build's. Two stages that need the same image pull it once."""
+    """Resolves images for one build. Stages that need the same image share one pull."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class BaseImages:
         self._pulled: set[tuple[str, str]] = set()
 
     async def resolve(self, name: str, platform: str, running: StepReporter) -> StoredImage:
-        """The image `name`, pulled where it is missing, for another platform or to be looked for anew. Raises NotFound, …"""
+        """Return the image, pulling it if it is missing, has the wrong platform, or --pull is set. Raises NotFound and pull errors."""
         wanted = platforms.parse_platform(platform) if platform else None
         async with self._locks[name]:
             found = self._find_local(name, wanted)
@@ -78,7 +78,7 @@ class BaseImages:
                 running.report_transfer(message)
 
     async def try_resolve(self, name: str, running: StepReporter) -> StoredImage | None:
-        """An image that would help but is not needed (--cache-from)."""
+        """Return a --cache-from image, or None if it cannot be obtained within a minute."""
         try:
             async with asyncio.timeout(60):
                 return await self.resolve(name, "", running)

@@ -1,4 +1,4 @@
-"""The builder of one node: the real implementation of worker/build/base.py's boundary."""
+"""Implements the `Builder` interface of worker/build/base.py on the local node."""
 
 from __future__ import annotations
 
@@ -45,11 +45,11 @@ if TYPE_CHECKING:
     from worker.build.leftovers import IntermediateContainers
     from worker.distribution.distribution import Distribution
 
-_SHUTDOWN_TIMEOUT = 10.0  # seconds that builds have to end in when the daemon stops
+_SHUTDOWN_TIMEOUT = 10.0  # seconds to wait for canceled builds at shutdown
 
 
 class LocalBuilder:
-    """`load()` before the image store starts, `start_up()` after it and the runtime."""
+    """The node's builder. Call `load()` before the image store starts, and `start_up()` after the store and the runtime."""
 
     def __init__(
         self,
@@ -76,27 +76,27 @@ class LocalBuilder:
             containers=CommandRunner(settings, runtime),
         )
         self.cache = BuildCache(self._tools)
-        self._active_builds: set[asyncio.Task[object]] = set()  # those that have a workspace
+        self._active_builds: set[asyncio.Task[object]] = set()  # tasks that hold a workspace
         images.components.garbage.layer_root_providers.append(snapshots.referenced_chains)
 
     def load(self) -> None:
-        """Find the cache: the image store's garbage collection must know what it needs."""
+        """Load the build cache, so that image garbage collection keeps the layers it refers to."""
         self._tools.layout.create_dirs()
         self._tools.snapshots.load()
 
     async def start_up(self) -> None:
-        """End and remove what builds left that were under way when the daemon died."""
+        """Clean up after builds that were running when the daemon died."""
         await self._tools.containers.start_up()
         self._tools.snapshots.start_up()
         self._tools.caches.start_up()
         await self._tools.bench.start_up()
 
     async def run(self) -> None:
-        """Background work, until cancelled."""
+        """Run cache maintenance until canceled."""
         await self.cache.run()
 
     async def close(self) -> None:
-        """Builds under way are given up, with all that is theirs."""
+        """Cancel running builds and release their resources."""
         for task in self._active_builds:
             if not task.cancelling():
                 task.cancel()
@@ -106,7 +106,6 @@ class LocalBuilder:
         self._tools.bench.close()
 
     def helper_pool(self) -> HelperPool:
-        """Processes for a build's file work; to be entered."""
         return HelperPool(self._tools.spare)
 
     @asynccontextmanager
@@ -122,17 +121,17 @@ class LocalBuilder:
 
     @asynccontextmanager
     async def persistent_workspace(self, name: str) -> AsyncIterator[Path]:
-        """Nothing syncs it: after a power cut its files may lack their content, so it counts for this boot alone."""
+        """Provide a directory that persists for the current boot only: it is never synced, so a power loss could corrupt it."""
         id = f"{name} (boot {self._tools.snapshots.boot_id[:8]})"
         try:
             async with self._tools.caches.acquire(id, "private", (0, 0), 0o700, LOCAL_SOURCE_KIND) as (folder, _):
                 yield folder
         finally:
-            self.cache.schedule_maintenance()  # it is counted once it is given back, which is after its build
+            self.cache.schedule_maintenance()  # it can be measured only now that it is released
 
     @asynccontextmanager
     async def mount_image(self, image: str) -> AsyncIterator[Path]:
-        """What is written there is gone with the block."""
+        """Mount an image's root file system. Writes to it are discarded when the block exits."""
         stack = LayerStack(tuple(self._images.find(image).chains))
         async with self._tools.bench.open(stack) as bench:
             yield bench.root
@@ -146,7 +145,6 @@ class LocalBuilder:
         helpers: HelperPool | None = None,
         leftovers: IntermediateContainers | None = None,
     ) -> str:
-        """`helpers`: where the caller has some at work already."""
         request, names = _normalize_request(request), [_parse_tag(text) for text in request.tags]
         latest = parse_source_date_epoch(request.args)
         args, plan = _plan_build(request)
@@ -180,7 +178,7 @@ class LocalBuilder:
         return stored.id
 
     async def _save_stage_image(self, build: Build, stage: Stage, latest: datetime | None) -> None:
-        """An image of a stage that is not the target."""
+        """Create an image from a non-target stage."""
         stored = await self._create_image(build, await build.wait_for_stage(stage.number), latest)
         build.reporter.report_stage_image(stage, stored.id)
 
@@ -205,7 +203,7 @@ class LocalBuilder:
         return stored
 
     def _creation_record(self, build: Build, result: StageResult) -> Snapshot:
-        """The record of this very image: the same build gives the same image again, with the time of its first making."""
+        """Return the cache record that dates this image, so that an identical build keeps the creation time and the image id."""
         lines = [text for text, _ in result.history]
         key = cache_key("image", result.identity, msgspec.to_builtins(result.image), lines)
         found = None if build.request.no_cache else self._tools.snapshots.find(key)
@@ -213,12 +211,14 @@ class LocalBuilder:
 
 
 def _normalize_request(request: BuildRequest) -> BuildRequest:
-    """With limits that can be had, and in one order what Go's clients send in any: the same wishes give the same image.
-    Raises InvalidArgument, Unsupported."""
+    """Validate the resource limits and sort labels and hosts. Raises InvalidArgument, Unsupported.
+
+    Go clients send them in random order, but equal requests must produce the same image.
+    """
     resources, _ = complete_resources(build_host_config(request.resources, request.shm_size))
     if request.platform:
         platforms.parse_platform(request.platform)
-    # The addresses of one name stay as they are.
+    # The sort is stable, so the addresses of one name keep their order.
     hosts = sorted(request.extra_hosts, key=lambda host: host.partition(":")[0])
     return msgspec.structs.replace(
         request, resources=resources, labels=dict(sorted(request.labels.items())), extra_hosts=tuple(hosts)
@@ -252,7 +252,7 @@ def _plan_build(request: BuildRequest) -> tuple[Mapping[str, str | None], BuildP
 
 
 def _with_labels(plan: BuildPlan, labels: Mapping[str, str]) -> BuildPlan:
-    """The request's labels are one more instruction at the end, as Docker has it."""
+    """Append the request's labels as a final LABEL instruction, as Docker does."""
     pairs = tuple(labels.items())
     text = " ".join(f"{name}={value}" for name, value in pairs)
     label = ins.Label(text=f"LABEL {text}", line=0, pairs=pairs, literal=True)
@@ -262,7 +262,7 @@ def _with_labels(plan: BuildPlan, labels: Mapping[str, str]) -> BuildPlan:
 
 
 async def _apply_dockerignore(build: Build) -> None:
-    """Contexts whose client has not applied its .dockerignore."""
+    """Remove ignored files from contexts whose client has not applied its .dockerignore."""
     contexts = [build.context, *(one for one in build.request.contexts.values() if isinstance(one, BuildContext))]
     for context in contexts:
         if context is not None and context.ignore:

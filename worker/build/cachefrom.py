@@ -1,4 +1,4 @@
-"""--cache-from: layers of earlier images whose history says that they come of the same steps on the same base."""
+"""Implements --cache-from: reuses layers of images whose history shows the same steps on the same base."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from worker.images.config import HistoryEntry
 
 
 class _Candidate:
-    """An image followed step by step; `chains` and `history` are what it has above the base."""
+    """An image that is matched step by step. `chains` and `history` cover the part above the base image."""
 
     def __init__(self, chains: Sequence[str], history: Sequence[HistoryEntry]) -> None:
         self._chains = list(chains)
         self._history = list(history)
 
     def match_step(self, text: str) -> str | None:
-        """The chain id of the layer that its step made, empty where it made none; None where it is another step."""
+        """Consume the next history entry and return its chain id, "" if it has no layer, or None if it does not match."""
         if not self._history or self._history[0].created_by != text:
             return None
         if self._history.pop(0).empty_layer:
@@ -27,7 +27,7 @@ class _Candidate:
 
 
 class CacheFromImages:
-    """Those of one stage; with every step the ones that differ from it drop out."""
+    """Tracks the --cache-from images of one stage, dropping each at the first step that differs."""
 
     def __init__(self) -> None:
         self._candidates: list[_Candidate] = []
@@ -44,7 +44,7 @@ class CacheFromImages:
             self._candidates.append(_Candidate(image.chains[len(below) :], image.config.history[len(steps) :]))
 
     def match_step(self, text: str) -> str | None:
-        """The chain id that an image has for this step, empty where it made no layer; None where no image has the step."""
+        """Advance by one step and return a matching image's chain id, "" if the step has no layer, or None if no image matches."""
         answers = [(candidate, candidate.match_step(text)) for candidate in self._candidates]
         self._candidates = [candidate for candidate, chain in answers if chain is not None]
         return next((chain for _, chain in answers if chain is not None), None)

@@ -1,6 +1,6 @@
-"""Folders that are kept from build to build: those of RUN --mount=type=cache, and clients' files.
+"""Manages directories that persist across builds: RUN --mount=type=cache and mirrors of clients' files.
 
-They are shared, taken alone or waited for, as the Dockerfile says.
+Access is shared, private or locked, as the Dockerfile specifies.
 """
 
 from __future__ import annotations
@@ -21,12 +21,15 @@ from worker.build.layout import BuildLayout
 from worker.images.layout import translate_disk_full
 from worker.node.locks import KeyedLocks
 
-CACHE_MOUNT_KIND, LOCAL_SOURCE_KIND = "exec.cachemount", "source.local"  # as BuildKit names them
+CACHE_MOUNT_KIND, LOCAL_SOURCE_KIND = "exec.cachemount", "source.local"  # BuildKit's record types
 _RECORD_FILE = "cache.json"
 
 
 class CacheMount(msgspec.Struct, frozen=True, kw_only=True):
-    """`name`: of its folder; `id` as the Dockerfile, or the client, has it. `size` in bytes when it was last counted."""
+    """The record of one cache directory. `name` is the directory name, and `id` comes from the Dockerfile or the client.
+
+    `size` is in bytes, as last measured.
+    """
 
     name: str
     id: str
@@ -46,7 +49,7 @@ class CacheMounts:
         self._locks = KeyedLocks()
 
     def start_up(self) -> None:
-        """Find what is there; a folder without a whole record is none: nothing syncs records."""
+        """Load the records. They are never synced, so a directory with a missing or torn record is discarded."""
         for folder in self._layout.caches.iterdir():
             try:
                 self._records[folder.name] = msgspec.json.decode((folder / _RECORD_FILE).read_bytes(), type=CacheMount)
@@ -63,7 +66,7 @@ class CacheMounts:
         return self._refcounts[name] > 0
 
     def evict(self, name: str) -> Path:
-        """Take an unused one away; the caller removes the folder that is returned."""
+        """Remove an unused cache and return its renamed directory, which the caller must delete."""
         grave = self._layout.trash_path()
         os.rename(self._layout.caches / name, grave)
         del self._records[name]
@@ -71,11 +74,11 @@ class CacheMounts:
         return grave
 
     def unmeasured(self) -> list[CacheMount]:
-        """Those that were used since their size was last counted."""
+        """Return the caches that were used since their size was last measured."""
         return [self._records[name] for name in self._unmeasured if name in self._records]
 
     async def record_size(self, name: str, measuring: Awaitable[int]) -> None:
-        """Note the bytes that `measuring` finds in its folder. A use that ends meanwhile leaves it uncounted."""
+        """Record the size in bytes that `measuring` returns. A use that ends during the measurement marks it as unmeasured again."""
         self._unmeasured.discard(name)
         try:
             size = await measuring
@@ -84,14 +87,14 @@ class CacheMounts:
             raise
         if name in self._records and size != self._records[name].size:
             self._records[name] = msgspec.structs.replace(self._records[name], size=size)
-            with suppress(OSError):  # on a full disk the size counts all the more: by it the cache gives room back
+            with suppress(OSError):  # on a full disk, pruning still needs the size in memory
                 self._write_record(self._records[name])
 
     @asynccontextmanager
     async def acquire(
         self, id: str, sharing: str, owner: tuple[int, int], mode: int, kind: str = CACHE_MOUNT_KIND
     ) -> AsyncIterator[tuple[Path, bool]]:
-        """(its folder, whether it is new). locked waits for the others, private takes one that nobody uses."""
+        """Yield the cache's directory and whether it is new. "locked" waits for other users; "private" picks an unused instance."""
         name = self._unused_name(id, kind) if sharing == "private" else _dir_name(id, 0, kind)
         self._refcounts[name] += 1
         try:
@@ -107,8 +110,8 @@ class CacheMounts:
                 self._remove_if_empty(name)
 
     def _remove_if_empty(self, name: str) -> None:
-        """A transfer that was refused or broken off has left nothing to keep, and the client's next one may get another folder."""
-        with suppress(OSError):  # it was never made, or it stays until a prune
+        """Remove an empty mirror left by a rejected or aborted transfer. The client's next transfer may get another directory."""
+        with suppress(OSError):  # it was never created, or it stays until a prune
             if not any(self.data_dir(name).iterdir()):
                 shutil.rmtree(self.evict(name))
 

@@ -1,4 +1,4 @@
-"""The `changes` of import and commit: Dockerfile instructions that touch an image's config alone."""
+"""Applies the `changes` of import and commit: Dockerfile instructions that affect only the image config."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _ALLOWED_KEYWORDS = (
 
 
 def apply_changes(config: ContainerConfig, changes: Iterable[str]) -> ContainerConfig:
-    """The config after the instructions ("CMD [\\"a\\"]", "ENV A=b", …). Raises InvalidArgument naming the bad one."""
+    """Return the config with instructions such as "ENV A=b" applied. Raises InvalidArgument naming the invalid one."""
     state = StageState(config, {}, {}, "\\")
     for text in changes:
         directives, lines = split_lines(text)
@@ -37,7 +37,7 @@ def apply_changes(config: ContainerConfig, changes: Iterable[str]) -> ContainerC
 def merge_config(
     container: ContainerConfig, changes: Sequence[str], override: ContainerConfig | None
 ) -> ContainerConfig:
-    """What `docker commit` puts into the image: the container's config, what the request overrides, then its changes."""
+    """Return the image config for `docker commit`: the container's config, then `override`, then `changes`."""
     merged = container
     if override is not None:
         empty = ContainerConfig()

@@ -1,6 +1,6 @@
-"""The process of one RUN: an OCI bundle run by the OCI runtime itself, with a container's isolation and no monitor.
+"""Runs a RUN command as an OCI bundle, directly under the OCI runtime, with container isolation but no monitor.
 
-Its life is the build's: who stops waiting kills it, and the next start kills what a crash left.
+The process does not outlive its build: cancellation kills it, and the next daemon start kills any left by a crash.
 """
 
 from __future__ import annotations
@@ -49,9 +49,9 @@ OutputCallback = Callable[[int, bytes], None]
 
 
 class RunCommand(msgspec.Struct, frozen=True, kw_only=True):
-    """What is run: `args` with `env` in `cwd` as `user` ("name[:group]"). `mounts` in OCI's words.
+    """The process to run. `user` is "name[:group]", and `mounts` are in OCI format.
 
-    `network`: the path of the namespace to join, None for the host's.
+    `network` is the path of the network namespace to join, or None for the host's.
     """
 
     args: list[str]
@@ -65,16 +65,14 @@ class RunCommand(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CommandRunner:
-    """Runs commands of builds."""
-
     def __init__(self, settings: Settings, runtime: ConmonRuntime) -> None:
         self._settings = settings
         self._runtime = runtime
         self.users = UserNamespace(settings)
-        self._bundles = settings.state / "builds"  # in memory: secrets may be in a command's environment
+        self._bundles = settings.state / "builds"  # in memory, because a command's environment may hold secrets
 
     async def start_up(self) -> None:
-        """End what an earlier daemon left."""
+        """Remove the containers that a previous daemon left behind."""
         self._bundles.mkdir(mode=0o700, exist_ok=True)
         found = {path.name for path in self._runtime.oci.root.glob(f"{_ID_PREFIX}*")}
         for mount in cgroup_hierarchies().mount_points():
@@ -86,9 +84,9 @@ class CommandRunner:
             await remove_tree(*left)
 
     async def run(self, command: RunCommand, root: Path, output: OutputCallback) -> int:
-        """Run it to its end in the root file system `root`; its exit code.
+        """Run the command in the root file system `root` and return its exit code.
 
-        Raises StartFailed where it cannot be started. Cancelled, it leaves nothing.
+        Raises StartFailed if it cannot be started. Cancellation removes the container.
         """
         id = _ID_PREFIX + hex_id()[:24]
         bundle = self._bundles / id
@@ -125,7 +123,7 @@ class CommandRunner:
         return code
 
     async def _abort(self, id: str, process: Process) -> None:
-        """The container goes first: it holds the pipes that waiting for the runtime waits for, too."""
+        """Kill the runtime. The container is removed before waiting, because it holds the runtime's pipes open."""
         with suppress(ProcessLookupError):
             os.killpg(process.pid, SIGKILL)
         await self._remove(id)
@@ -174,10 +172,10 @@ class CommandRunner:
         }
 
     async def _remove(self, id: str) -> None:
-        """Kill and take away whatever there is of a container."""
+        """Kill a container's processes and remove whatever is left of it."""
         cgroup = Cgroup(f"{self._settings.cgroup_root}/{id}")
         cgroup.thaw()
-        with suppress(ShoalError):  # its state is torn: the rest is done by hand
+        with suppress(ShoalError):  # corrupt runtime state; cleaned up manually below
             await self._runtime.oci.delete(id)
         for _ in range(_KILL_ATTEMPTS):
             for pid in cgroup.pids():
@@ -210,7 +208,7 @@ def _seccomp_profile(granted: tuple[str, ...]) -> dict[str, Any]:
 
 
 def _read_runtime_error(log: Path) -> str:
-    """The runtime's own complaint, where it had one."""
+    """Return the error that the OCI runtime logged, if any."""
     try:
         return log.read_text(errors="replace").strip()
     except FileNotFoundError:
@@ -224,6 +222,6 @@ async def _forward_output(reader: asyncio.StreamReader | None, stream: int, outp
 
 
 def build_host_config(resources: Resources, shm_size: int) -> HostConfig:
-    """A build's limits as a container's."""
+    """Convert a build's resource limits to a container's HostConfig."""
     given = {name: getattr(resources, name) for name in Resources.__struct_fields__}
     return HostConfig(**given, shm_size=shm_size or DEFAULT_SHM_SIZE)

@@ -1,4 +1,4 @@
-"""Build contexts as they come to the classic endpoint: an archive or a lone Dockerfile, sent or fetched; and further ones by name."""
+"""Receives build contexts for the classic endpoint: an archive or a bare Dockerfile, uploaded or fetched, and named contexts."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from worker.node.web import fetch_url
 from worker.runtime.syscalls import open_in_root
 
 _CHUNK_SIZE = 1 << 18
-_MAX_FILE_SIZE = 4 << 20  # bytes of a Dockerfile or a .dockerignore
+_MAX_FILE_SIZE = 4 << 20  # bytes, for a Dockerfile or .dockerignore
 IMAGE_SCHEME, DIRECTORY_SCHEME = "docker-image://", "folder:"
 
 
 async def receive_context(body: AsyncIterator[bytes], folder: Path, name: str, helpers: HelperPool, room: int) -> str:
-    """Put the context into the empty `folder`; the Dockerfile's text. Raises InvalidArgument.
+    """Unpack the context into the empty `folder` and return the Dockerfile's text. Raises InvalidArgument.
 
-    Clients apply .dockerignore themselves, but send the Dockerfile and .dockerignore in any case: if excluded they go here.
+    Clients apply .dockerignore themselves but always send it and the Dockerfile. If excluded, these two are removed here.
     """
     lone = await unpack_context(body, folder, helpers, room)
     if lone is not None:
@@ -38,7 +38,7 @@ async def receive_context(body: AsyncIterator[bytes], folder: Path, name: str, h
 
 
 async def unpack_context(body: AsyncIterator[bytes], folder: Path, helpers: HelperPool, room: int) -> str | None:
-    """Unpack an archive into the empty `folder`; the text where it is no archive but a Dockerfile. Raises InvalidArgument."""
+    """Unpack an archive into the empty `folder`. If the body is a bare Dockerfile, return its text. Raises InvalidArgument."""
     start = b""
     async for chunk in body:
         start += chunk
@@ -53,7 +53,7 @@ async def unpack_context(body: AsyncIterator[bytes], folder: Path, helpers: Help
 
 
 def read_dockerfile(folder: Path, name: str) -> str:
-    """Its text. Raises InvalidArgument where there is none."""
+    """Return the Dockerfile's text. Raises InvalidArgument if it is missing."""
     data = _read_context_file(folder, name)
     if data is None and name == "Dockerfile":
         data = _read_context_file(folder, "dockerfile")
@@ -63,7 +63,7 @@ def read_dockerfile(folder: Path, name: str) -> str:
 
 
 async def split_leading_dockerfile(body: AsyncIterator[bytes], name: str) -> tuple[str, AsyncIterator[bytes]]:
-    """The text of the record (common/listing.py) that the body begins with, and what follows it. Raises InvalidArgument."""
+    """Return the text of the body's first record (common/listing.py) and the rest of the body. Raises InvalidArgument."""
     start = b""
     async for chunk in body:
         start += chunk
@@ -83,7 +83,7 @@ def _decode_text(data: bytes, name: str) -> str:
 
 
 def read_dockerignore(folder: Path, name: str = ".dockerignore") -> str | None:
-    """The text of a .dockerignore; None where there is none. Raises InvalidArgument."""
+    """Return the text of a .dockerignore, or None if it is missing. Raises InvalidArgument."""
     data = _read_context_file(folder, name)
     return None if data is None else decode_dockerignore(data)
 
@@ -97,7 +97,6 @@ def _is_tar(start: bytes) -> bool:
 
 
 async def _read_bare_dockerfile(start: bytes, rest: AsyncIterator[bytes]) -> str:
-    """A body that is the Dockerfile itself."""
     data = start
     async for chunk in rest:
         data += chunk
@@ -116,7 +115,7 @@ async def prepend_bytes(start: bytes, rest: AsyncIterator[bytes]) -> AsyncIterat
 
 
 def _read_context_file(folder: Path, name: str) -> bytes | None:
-    """A file of the context, links resolved inside of it; None where there is none. Raises InvalidArgument."""
+    """Read a file, resolving links within the context. Return None if it is missing. Raises InvalidArgument."""
     root = os.open(folder, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         file = open_in_root(root, name, os.O_RDONLY | os.O_NONBLOCK)
@@ -149,7 +148,7 @@ def _drop_excluded(folder: Path, name: str) -> None:
 
 
 async def fetch_remote(url: str) -> AsyncIterator[bytes]:
-    """The archive or the Dockerfile behind a web address. Raises InvalidArgument."""
+    """Stream the archive or Dockerfile at an HTTP URL. Raises InvalidArgument."""
     if not is_download_url(url):
         raise InvalidArgument(
             f"cannot build from {url!r}: give a folder, a git repository, or the http address of an archive"
@@ -162,11 +161,10 @@ async def fetch_remote(url: str) -> AsyncIterator[bytes]:
 async def resolve_named_contexts(
     given: Mapping[str, str], sent: Path, apart: Path, client: BuildClient, helpers: HelperPool, room: int
 ) -> dict[str, BuildContext | str]:
-    """Further contexts by name: images, folders of the archive, repositories, archives elsewhere.
+    """Resolve named contexts: images, directories of the uploaded archive, git repositories and remote archives.
 
-    `sent`: the unpacked archive, whose folders that are contexts of their own go to the empty folder `apart`.
-
-    Raises InvalidArgument, Unsupported.
+    `sent` is the unpacked archive. Directories in it that are named contexts move into the empty directory `apart`. Raises
+    InvalidArgument, Unsupported.
     """
     found: dict[str, BuildContext | str] = {}
     for number, (name, source) in enumerate(given.items()):
@@ -193,7 +191,7 @@ async def resolve_named_contexts(
 
 
 def _move_top_level_dir(sent: Path, name: str, place: Path) -> None:
-    """Only a folder at the archive's top: a path could lead through a link to the outside."""
+    """Move a directory out of the archive. Only top-level names are allowed, since a path could escape through a link."""
     path = sent / name
     try:
         if "/" in name or name in ("", ".", "..") or not stat.S_ISDIR(path.lstat().st_mode):

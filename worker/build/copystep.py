@@ -1,4 +1,4 @@
-"""COPY, ADD and WORKDIR of a stage: which folders they read, their cache keys, and what is done on a miss."""
+"""Implements COPY, ADD and WORKDIR: resolves their sources, computes cache keys, and executes them on a cache miss."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ async def run_copy(stage: StageRunner, running: StepReporter, one: ins.Copy) -> 
 
 
 class _CopyStep:
-    """One COPY or ADD; what it opens is closed with `stack`."""
+    """Executes one COPY or ADD. Resources that it opens are closed with `stack`."""
 
     def __init__(self, stage: StageRunner, running: StepReporter, one: ins.Copy, stack: AsyncExitStack) -> None:
         self._stage = stage
@@ -72,7 +72,7 @@ class _CopyStep:
         await self._stage.run_with_cache(self._running, key, self._history_line(found), execute)
 
     async def _digest(self) -> dict[str, Any]:
-        """What the sources are worth; of files that never change it is known after the first time."""
+        """Return the digest of the sources. It is memoized if their origin is immutable."""
         known, key = self._stage.build.tools.digests, ""
         one = self._instruction
         patterns = [] if one.heredocs else [self._stage.state.expand(text) for text in one.sources]
@@ -98,7 +98,7 @@ class _CopyStep:
         return self._job
 
     def _history_line(self, found: dict[str, Any]) -> str:
-        """Docker's line, which holds the digest of what was copied."""
+        """Return the history line in Docker's format, which includes the digest of the sources."""
         given = (("chown", self._owner), ("chmod", self._mode))
         flags = "".join(f"--{name}={value} " for name, value in given if value)
         word = "ADD" if self._instruction.adds else "COPY"
@@ -123,7 +123,7 @@ async def run_workdir(stage: StageRunner, running: StepReporter, one: ins.Workdi
 async def _prepare_sources(
     stage: StageRunner, running: StepReporter, one: ins.Copy, stack: AsyncExitStack
 ) -> list[dict[str, str]]:
-    """The job's sources: those of the origin, downloads, and files that stand in the Dockerfile."""
+    """Prepare the helper job's sources: paths in the origin, git repositories, downloads and heredocs."""
     state = stage.state
     origin: Path | None = None
     sources: list[dict[str, str]] = []
@@ -157,7 +157,7 @@ async def _prepare_sources(
 
 
 def _parse_git_source(address: str, checksum: str, *, keep_git: bool) -> GitSource | None:
-    """github.com/… without a scheme is a path of the context here."""
+    """Parse a git address. Here, github.com/… without a scheme is a path in the context."""
     source = None if address.startswith("github.com/") else parse_git(address)
     if source is None:
         return None
@@ -168,7 +168,7 @@ def _parse_git_source(address: str, checksum: str, *, keep_git: bool) -> GitSour
 
 @asynccontextmanager
 async def open_origin(stage: StageRunner, origin: str, running: StepReporter) -> AsyncIterator[Path]:
-    """The folder that `--from` means: the context, a further one, another stage's files or an image's."""
+    """Yield the directory that `--from` refers to: the context, a named context, a stage or an image."""
     build, named = stage.build, origin_context(stage, origin)
     if not origin and named is None:
         raise InvalidArgument("there is no build context to copy from: it was not sent")
@@ -182,12 +182,12 @@ async def open_origin(stage: StageRunner, origin: str, running: StepReporter) ->
 
 
 def origin_context(stage: StageRunner, origin: str) -> BuildContext | str | None:
-    """The context that `--from` means; None for a stage or an image."""
+    """Return the context that `--from` refers to, or None for a stage or an image."""
     return stage.build.request.contexts.get(origin) if origin else stage.context
 
 
 async def origin_identity(stage: StageRunner, origin: str, running: StepReporter) -> str:
-    """What stands for the files of another stage, an image or a context; empty where nothing does."""
+    """Return an id for the current files of a stage, image or context, or "" if there is none."""
     named = origin_context(stage, origin)
     if named is not None or not origin:
         return named.identity if isinstance(named, BuildContext) else ""
@@ -196,7 +196,7 @@ async def origin_identity(stage: StageRunner, origin: str, running: StepReporter
 
 
 async def origin_stack(build: Build, stage: int, origin: str, named: str | None, running: StepReporter) -> LayerStack:
-    """The files of another stage, or of the image that `origin` or the context `named` means."""
+    """Return the layers of the stage or image that `origin`, or the named context `named`, refers to."""
     number = find_stage_number(build.plan.every, origin, stage) if named is None else None
     if number is not None:
         return (await build.wait_for_stage(number)).stack

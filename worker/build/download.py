@@ -1,4 +1,4 @@
-"""ADD of an address: fetched once a build, checked, and kept as a file of the build's."""
+"""Downloads and verifies the URL sources of ADD. The files last only as long as the build."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def is_url(text: str) -> bool:
 
 
 async def download(url: str, folder: Path, checksum: str, running: StepReporter) -> str:
-    """Fetch `url` into the empty `folder`; the file's name. Raises InvalidArgument where it cannot be had or is not what was asked for."""
+    """Fetch `url` into the empty `folder` and return the file name. Raises InvalidArgument on failure or a checksum mismatch."""
     name = posixpath.basename(unquote(urlsplit(url).path)) or "index"
     if name in (".", "..") or "\0" in name:
         raise InvalidArgument(f"cannot determine filename for url: {url}")
@@ -53,7 +53,7 @@ async def _write_body(response: ClientResponse, path: Path, running: StepReporte
 
 
 def _set_mtime(response: ClientResponse, path: Path) -> None:
-    """The file is as old as the server says; without its word, from the epoch's start, so that it is the same each time."""
+    """Set the mtime from Last-Modified, or to the epoch if the header is missing, so that it is reproducible."""
     try:
         moment = parsedate_to_datetime(response.headers["Last-Modified"]).timestamp()
     except (KeyError, ValueError):

@@ -1,6 +1,6 @@
-"""From a stage's last state to an image: snapshots become layers, the config gets its history.
+"""Assembles an image from a stage's result: packs snapshots into layers and adds the history to the config.
 
-With `--squash`, all that a build adds to its base image becomes one layer before.
+With `--squash`, everything that the build added to its base image is first merged into one layer.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ from worker.node.together import gather_all, gather_pair
 async def assemble_image(
     build: Build, result: StageResult, created: datetime, latest: datetime | None = None
 ) -> StoredImage:
-    """Add the image. `created` is the time of what no snapshot dates; times later than `latest` become that one."""
+    """Add the image to the store. `created` dates the image and steps without a snapshot; new times are clamped to `latest`."""
 
     def clamp_time(moment: datetime) -> datetime:
         return min(moment, latest) if latest else moment
 
     layers = await _ensure_layers(build, result.stack)
-    history = list(result.image.history)  # the base's own steps stay as they are
+    history = list(result.image.history)  # the base image's entries are unchanged
     for text, snapshot in result.history:
         changed = snapshot is not None and not snapshot.is_empty
         moment = snapshot.created_at if snapshot and changed else created
@@ -48,12 +48,12 @@ async def assemble_image(
 
 
 async def _ensure_layers(build: Build, stack: LayerStack) -> list[Layer]:
-    """The stack as layers, lowest first; what is none yet is packed, side by side."""
+    """Return the stack's layers, lowest first, concurrently packing the snapshots that are not layers yet."""
     tools, known = build.tools, build.tools.images.components.layers
     build.hold.add(*stack.base)
     layers = [known.get(chain) for chain in stack.base]
     async with AsyncExitStack() as locks:
-        for id in stack.snapshots:  # of two builds that need the same layer one makes it
+        for id in stack.snapshots:  # if two builds need the same layer, only one creates it
             await locks.enter_async_context(tools.steps[id])
         changed = [tools.snapshots[id] for id in stack.snapshots if not tools.snapshots[id].is_empty]
         build.hold.add(*(snapshot.chain for snapshot in changed if snapshot.chain))
@@ -83,7 +83,7 @@ async def _pack_snapshots(build: Build, snapshots: Sequence[Snapshot], folder: P
 
 
 async def squash_stage(build: Build, result: StageResult) -> StageResult:
-    """The same files and config. The history keeps its lines and has one more, which is the layer's."""
+    """Merge the build's snapshots into one. The history keeps its entries and gains one for the merged layer."""
     snapshots, key = build.tools.snapshots, cache_key("squash", result.identity)
     async with build.tools.steps[key]:
         found = None if build.request.no_cache else snapshots.find(key)
@@ -100,12 +100,12 @@ async def squash_stage(build: Build, result: StageResult) -> StageResult:
 
 
 async def _merge_snapshots(build: Build, stack: LayerStack, key: str) -> Snapshot:
-    """Each step's changes are done again on the base image: the kernel notes what differs from it in the end."""
+    """Replay each step's changes on an overlay of the base image, whose upper directory then holds the net difference."""
     tools, base = build.tools, LayerStack(stack.base)
     async with AsyncExitStack() as held:
-        for id in stack.snapshots:  # another build that makes layers of them would move their folders
+        for id in stack.snapshots:  # another build that packs them would move their directories
             await held.enter_async_context(tools.steps[id])
-        # Layers that are images have their files while they are mounted.
+        # The files of layers stored as file system images are accessible only while they are mounted.
         await held.enter_async_context(tools.bench.open(stack))
         bench = await held.enter_async_context(tools.bench.open(base))
         names = reversed(tools.snapshots.lower_links(LayerStack(snapshots=stack.snapshots)))

@@ -1,4 +1,4 @@
-"""A build context or an ADD's source fetched from a git repository, by the command `git`, with no keys of this machine."""
+"""Fetches a build context or an ADD source by running `git`, without using any of this host's keys."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ from worker.build.base import BuildClient, StaticBuildClient
 from worker.build.sshmount import serve_ssh_agent
 from worker.images.layout import remove_tree
 
-_COMMAND_TIMEOUT = 600  # seconds of one command
-_LIST_REFS_TIMEOUT = 60  # seconds in which a server has to say where its branches are
+_COMMAND_TIMEOUT = 600  # seconds
+_LIST_REFS_TIMEOUT = 60  # seconds for the server to list its refs
 _SSH_AGENT_ID = "default"
 _HTTP_SCHEMES = ("http", "https")
-# A host's key cannot be known here: whoever names the repository trusts the way to it.
+# Host keys cannot be known here, so naming a repository implies trusting the network path to it.
 _SSH_COMMAND = (
     "ssh -F /dev/null -o IdentityFile=none -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o BatchMode=yes"
 )
@@ -38,7 +38,10 @@ ANONYMOUS_CLIENT = StaticBuildClient()
 
 
 async def clone_source(source: GitSource, into: Path, client: BuildClient = ANONYMOUS_CLIENT) -> Path:
-    """The source's folder below the empty folder `into`, by the keys that `client` gives. Raises InvalidArgument, Unsupported."""
+    """Clone into the empty directory `into` with the client's credentials, and return the source's subdirectory.
+
+    Raises InvalidArgument, Unsupported.
+    """
     source, account = _split_credentials(source)
     environment = isolated_git_environment() | await _auth_env(source, account, client)
     async with AsyncExitStack() as stack:
@@ -46,7 +49,7 @@ async def clone_source(source: GitSource, into: Path, client: BuildClient = ANON
             await stack.enter_async_context(serve_ssh_agent(client, _SSH_AGENT_ID, into / "agent", (0, 0), 0o600))
             folder = os.open(into, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
             stack.callback(os.close, folder)
-            socket = f"/proc/{os.getpid()}/fd/{folder}/agent"  # a socket's path has at most 107 bytes
+            socket = f"/proc/{os.getpid()}/fd/{folder}/agent"  # socket paths are limited to 107 bytes
             environment |= {
                 "SSH_AUTH_SOCK": socket,
                 "GIT_SSH_COMMAND": _SSH_COMMAND,
@@ -66,7 +69,7 @@ async def clone_source(source: GitSource, into: Path, client: BuildClient = ANON
 
 
 async def fetch_repository(source: GitSource, into: Path, environment: Mapping[str, str]) -> Path:
-    """The folder with the repository's files, below `into`. Raises InvalidArgument, Unsupported."""
+    """Check out the repository under `into` and return its directory. Raises InvalidArgument, Unsupported."""
     place = into / "part"
     place.mkdir()
     failure, listed = await _run_git(ls_remote_command(source, place), environment, _LIST_REFS_TIMEOUT)
@@ -80,7 +83,7 @@ async def fetch_repository(source: GitSource, into: Path, environment: Mapping[s
 
 
 async def resolve_remote_commit(source: GitSource, folder: Path, environment: Mapping[str, str]) -> str:
-    """The commit that the source's reference means now. `folder` is an empty one. Raises InvalidArgument, Unsupported."""
+    """Return the commit that the source's ref points to now. `folder` must be empty. Raises InvalidArgument, Unsupported."""
     reference = source.reference or "HEAD"
     failure, said = await _run_git(ls_remote_command(source, folder), environment, _LIST_REFS_TIMEOUT)
     if failure:
@@ -93,7 +96,7 @@ async def resolve_remote_commit(source: GitSource, folder: Path, environment: Ma
 
 
 def _split_credentials(source: GitSource) -> tuple[GitSource, str]:
-    """The source without the account (name:password) in its address: all users may read the arguments of git."""
+    """Split name:password off the source's URL, because any local user can read git's arguments."""
     url = urlsplit(source.url)
     if url.scheme not in _HTTP_SCHEMES or url.username is None:
         return source, ""
@@ -102,7 +105,10 @@ def _split_credentials(source: GitSource) -> tuple[GitSource, str]:
 
 
 async def _auth_env(source: GitSource, account: str, client: BuildClient) -> dict[str, str]:
-    """Git's settings with the secret GIT_AUTH_TOKEN or GIT_AUTH_HEADER of the build, else the account, for the repository's host alone."""
+    """Return the git environment that authenticates to the repository's host only.
+
+    The build secrets GIT_AUTH_TOKEN and GIT_AUTH_HEADER take precedence over the credentials in `account`.
+    """
     url = urlsplit(source.url)
     if url.scheme not in _HTTP_SCHEMES:
         return {}
@@ -111,14 +117,14 @@ async def _auth_env(source: GitSource, account: str, client: BuildClient) -> dic
 
 
 def auth_header_env(source: GitSource, header: str) -> dict[str, str]:
-    """Git's settings that show an Authorization to the repository's host alone."""
+    """Return the git environment that sends an Authorization header to the repository's host only."""
     url = urlsplit(source.url)
     key = f"http.{url.scheme}://{url.netloc}/.extraheader"
     return {"GIT_CONFIG_COUNT": "1", "GIT_CONFIG_KEY_0": key, "GIT_CONFIG_VALUE_0": f"Authorization: {header}"}
 
 
 def auth_token_env(source: GitSource, token: bytes) -> dict[str, str]:
-    """`token` may have its user before it, "USER:TOKEN": not all hosts take any name."""
+    """Return the git environment for a token. It may be "USER:TOKEN", since some hosts require a specific user name."""
     account = token.strip()
     return auth_header_env(source, _basic_auth(account if b":" in account else b"x-access-token:" + account))
 
@@ -137,7 +143,7 @@ def _basic_auth(account: bytes) -> str:
 
 
 async def _run_all(commands: list[list[str]], environment: Mapping[str, str]) -> str:
-    """What the first command that failed said; empty where all went well."""
+    """Run the commands in order and return the error of the first that fails, or ""."""
     for command in commands:
         failure, _ = await _run_git(command, environment)
         if failure:
@@ -148,7 +154,7 @@ async def _run_all(commands: list[list[str]], environment: Mapping[str, str]) ->
 async def _run_git(
     command: list[str], environment: Mapping[str, str], limit: float = _COMMAND_TIMEOUT
 ) -> tuple[str, str]:
-    """Why it failed, or "", and what it wrote."""
+    """Return the command's error message ("" on success) and its stdout."""
     try:
         process = await asyncio.create_subprocess_exec(
             *command, stdin=DEVNULL, stdout=PIPE, stderr=PIPE, env=environment

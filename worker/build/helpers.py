@@ -1,4 +1,4 @@
-"""The daemon's side of a build's child processes (worker/build/files/helper.py): as many as work at the same time, and few."""
+"""Manages a build's helper processes (worker/build/files/helper.py): one per concurrent job, up to a small limit."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from typing import Any
 from common.errors import ShoalError
 from worker.images.jobs import child_environment, parse_job_result
 
-_LINE_LIMIT = 16 << 20  # bytes of an answer
+_LINE_LIMIT = 16 << 20  # bytes per response
 _FRAME_SIZE = 1 << 18
 _IDLE_TIMEOUT = 60.0  # seconds
 
 
 class WarmHelper:
-    """One idle process kept from a build for the next one, for a while: most of a small job is the start of its process."""
+    """Keeps one idle helper for the next build for a limited time, because process startup dominates small jobs."""
 
     def __init__(self) -> None:
         self._process: Process | None = None
@@ -33,7 +33,7 @@ class WarmHelper:
         return process if process is not None and process.returncode is None else None
 
     def offer(self, process: Process) -> bool:
-        """False where there is one already."""
+        """Keep the process for reuse. Return False if one is already kept or this one has exited."""
         if self._process is not None or process.returncode is not None:
             return False
         self._process = process
@@ -41,20 +41,20 @@ class WarmHelper:
         return True
 
     def close(self) -> Process | None:
-        """The process that ends now, if there is one."""
+        """Kill and return the idle process, if any."""
         if (process := self.acquire()) is not None:
             with suppress(ProcessLookupError):
                 process.kill()
         return process
 
     async def aclose(self) -> None:
-        """Before the event loop does, which has to hear of it."""
+        """Kill and reap the idle process. This must happen before the event loop closes."""
         if (process := self.close()) is not None:
             await process.wait()
 
 
 class HelperPool:
-    """`async with Helpers(spare) as helpers: await helpers.run("copy", …)`. A job that is cancelled ends its process."""
+    """Runs file jobs in helper processes. Use it as an async context manager. Canceling a job kills its process."""
 
     def __init__(self, spare: WarmHelper) -> None:
         self._warm_helper = spare
@@ -75,7 +75,7 @@ class HelperPool:
             await process.wait()
 
     async def run(self, do: str, archive: AsyncIterator[bytes] | None = None, **job: Any) -> Any:
-        """What the job answers. Raises the error that it tells of, or that `archive` raises."""
+        """Run the job named `do` and return its result. Raises the job's error, or whatever `archive` raises."""
         async with self._acquire_process() as process:
             assert process.stdin is not None
             process.stdin.write(json.dumps({"do": do, **job}).encode() + b"\n")
@@ -92,12 +92,12 @@ class HelperPool:
                 yield process
             except BaseException:
                 with suppress(ProcessLookupError):
-                    process.kill()  # half a job may be under way in it
+                    process.kill()  # it may be in the middle of a job
                 raise
             self._idle.append(process)
 
     async def _start(self) -> Process:
-        """Not before a job needs it: a build from the cache may have none."""
+        """Start a helper. This happens on demand, because a fully cached build may need none."""
         process = self._warm_helper.acquire() or await asyncio.create_subprocess_exec(
             sys.executable, "-m", "worker.build.files.helper", json.dumps({"parent": os.getpid()}),
             stdin=PIPE, stdout=PIPE, limit=_LINE_LIMIT, env=child_environment(), cwd="/",
@@ -106,7 +106,7 @@ class HelperPool:
         return process
 
     async def _send_archive(self, process: Process, archive: AsyncIterator[bytes]) -> None:
-        """The archive in frames; a child that refuses it takes the rest and drops it."""
+        """Send the archive in frames. A helper that rejects it still drains the rest."""
         assert process.stdin is not None
         async for chunk in archive:
             for start in range(0, len(chunk), _FRAME_SIZE):

@@ -1,9 +1,9 @@
-"""Where the builder's files lie below the daemon's root folder.
+"""Defines the builder's directories under the daemon's root directory.
 
-build/snapshots/<id>/   diff/ (what one step changed) and snapshot.json, of steps whose result is kept
-build/caches/<name>/    data/ and cache.json: the folders of RUN --mount=type=cache
-build/work/<id>/        upper/, work/, merged/: steps under way; contexts and downloads of builds under way
-layers/l/<short>        links to the diff folders, beside those of images' layers
+build/snapshots/<id>/   diff/ (one step's changes) and snapshot.json, for cached steps
+build/caches/<name>/    data/ and cache.json, for RUN --mount=type=cache
+build/work/<id>/        upper/, work/ and merged/ of running steps; contexts and downloads of running builds
+layers/l/<short>        links to the diff directories, next to those of image layers
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ class BuildLayout:
         return self.snapshots / id / "diff"
 
     def create_work_dir(self) -> Path:
-        """A new folder of one step or build; the next start removes what is left of it."""
+        """Create a temporary directory for a step or build. The next daemon start removes any that remain."""
         folder = self.work_dir / secrets.token_hex(8)
         folder.mkdir(mode=0o755)
         return folder
 
     def trash_path(self) -> Path:
-        """A free name to rename to before removing."""
+        """Return an unused path to rename a directory to before deleting it."""
         return self.work_dir / secrets.token_hex(8)

@@ -1,6 +1,6 @@
-"""Containers of a build's commands that stay, as Docker's classic builder leaves them: people look into them, or commit what is there.
+"""Keeps the intermediate containers of RUN commands, as Docker's classic builder does, so users can inspect or commit them.
 
-Such a container stands on layers that no image has a name for; they go with it.
+Such a container is based on layers that no image refers to, which are removed with it.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ log = structlog.get_logger()
 
 
 class IntermediateContainers:
-    """One build's. `succeeded`, `failed`: whether the containers of such commands stay."""
+    """The intermediate containers of one build. `keep_succeeded` and `keep_failed` select which ones are kept."""
 
     def __init__(self, containers: Containers, *, succeeded: bool, failed: bool) -> None:
         self.containers = containers
@@ -45,12 +45,12 @@ class IntermediateContainers:
         self._ids: dict[str, str] = {}
 
     def container_id(self, step: BuildStep) -> str:
-        """Its container's, also where that does not stay."""
+        """Return the step's container id, which is assigned even if the container is not kept."""
         return self._ids.setdefault(step.id, hex_id())
 
 
 class RunRecorder:
-    """What one command says and when it runs, for the container that stays. Use as a context manager."""
+    """Records a command's output and start time for its intermediate container. Use it as a context manager."""
 
     def __init__(self, stage: StageRunner, running: StepReporter, words: list[str], network: str) -> None:
         self._stage = stage
@@ -69,7 +69,7 @@ class RunRecorder:
             self._log_file.close()
 
     def start(self) -> None:
-        """A command whose result is in the cache does not."""
+        """Start recording. Not called for a cached command."""
         if self._intermediates:
             folder = self._stage.build.tools.layout.work_dir
             self._log_file = tempfile.TemporaryFile(dir=folder, buffering=0)  # noqa: SIM115 - __exit__ closes it
@@ -78,11 +78,11 @@ class RunRecorder:
     def write_output(self, stream: int, data: bytes) -> None:
         self._running.report_output(stream, data)
         if self._log_file:
-            with suppress(OSError):  # the disk is full: the build itself will say so
+            with suppress(OSError):  # the build itself will report a full disk
                 self._log_file.write(cri.encode_cri_records(stream, data, datetime.now(UTC)))
 
     async def keep_container(self, code: int, changes: Path | None = None) -> None:
-        """Make the container, if it is wanted and the command ran. `changes`: a folder of files that are in no layer of the stage."""
+        """Create the container, if it should be kept and the command ran. `changes` holds files that are in no layer of the stage."""
         wanted = self._intermediates and (
             self._intermediates.keep_failed if code else self._intermediates.keep_succeeded
         )
@@ -90,7 +90,7 @@ class RunRecorder:
             return
         try:
             await self._create_container(code, self._started_at, changes)
-        except (ShoalError, OSError) as error:  # the build's own end counts more
+        except (ShoalError, OSError) as error:  # must not mask the result of the build
             log.warning("the container of a build's command could not be kept", error=str(error))
 
     async def _create_container(self, code: int, started: datetime, changes: Path | None) -> None:
@@ -122,7 +122,7 @@ class RunRecorder:
             shutil.copyfileobj(self._log_file, file)
 
     def _container_config(self, image: str) -> ContainerConfig:
-        """The Dockerfile's so far, with the command. Its secrets are not in it."""
+        """Return the stage's current config with this command. Secrets are not included."""
         state = self._stage.state
         return replace(
             state.config,

@@ -1,4 +1,4 @@
-"""Clients' folders that are kept from build to build: the daemon's side of worker/build/files/mirror.py."""
+"""Keeps mirrors of clients' directories across builds. This is the daemon's side of worker/build/files/mirror.py."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from worker.build.helpers import HelperPool
 
 
 class ContentsMissing(Conflict):
-    """Nothing was changed: a transfer needs the contents of these files, by their numbers in its listing."""
+    """The transfer needs the contents of these files, identified by their index in the listing. Nothing was changed."""
 
     def __init__(self, numbers: list[int]) -> None:
         super().__init__(f"{len(numbers)} files of the build context are not here yet: send their contents along")
@@ -23,7 +23,7 @@ class ContentsMissing(Conflict):
 async def update_mirror(
     helpers: HelperPool, folder: Path, client: Literal["shoal", "buildkit"], transfer: AsyncIterator[bytes]
 ) -> BuildContext:
-    """Make `folder` hold what the transfer (common/listing.py) tells of. Raises Lacking, InvalidArgument, TooLarge, NoSpace."""
+    """Update `folder` from a transfer (common/listing.py). Raises ContentsMissing, InvalidArgument, TooLarge, NoSpace."""
     answer = await helpers.run("mirror", transfer, folder=str(folder), client=client, now=time.time_ns())
     if "wanted" in answer:
         raise ContentsMissing(answer["wanted"])

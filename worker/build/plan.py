@@ -1,6 +1,6 @@
-"""Which stages a build needs and in which order they depend on each other. Pure: names only, nothing is looked up.
+"""Determines which stages a build needs and how they depend on each other. Works on names only and does no I/O.
 
-The ARGs before the first FROM count in FROM lines alone; a stage gets their values where it declares them again.
+ARGs before the first FROM apply only to FROM lines. A stage gets their values by declaring them again.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ SCRATCH = "scratch"
 
 
 class Stage(msgspec.Struct, frozen=True, kw_only=True):
-    """`base` is a stage's number, an image's reference or "scratch"; `needs`: numbers of all stages whose files it reads."""
+    """One build stage. `base` is a stage number, an image reference or "scratch"; `needs` lists the stages whose files it reads."""
 
     number: int
     name: str
@@ -36,10 +36,10 @@ class Stage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BuildPlan(msgspec.Struct, frozen=True, kw_only=True):
-    """`stages`: those to build, by the Dockerfile's order, `target` the last of them; `spare`: numbers of those that it does not need;
-    `every`: all that there are.
+    """The stages to build, in Dockerfile order and ending with `target`.
 
-    `args`: the ARGs before the first FROM.
+    `spare` holds the numbers of those that the target does not need, `every` all stages in the Dockerfile, and `args` the ARGs
+    before the first FROM.
     """
 
     stages: tuple[Stage, ...]
@@ -60,8 +60,11 @@ def make_plan(
     *,
     every_stage: bool = False,
 ) -> BuildPlan:
-    """`automatic`: platform ARGs; `known`: names of further contexts, which come before stages; `every_stage`: those before the target,
-    too, that it does not need. Raises InvalidArgument, NotFound."""
+    """Plan the build of `target`. Raises InvalidArgument, NotFound.
+
+    `automatic` holds the platform ARGs. `known` lists the named contexts, which take precedence over stages. `every_stage` also
+    includes earlier stages that the target does not need.
+    """
     expander = Expander(dockerfile.directives.escape)
     heads, groups = _split_stages(dockerfile.instructions)
     values = _global_args(heads, args, automatic, expander)
@@ -84,7 +87,7 @@ def make_plan(
 
 
 def find_stage_number(stages: Sequence[Stage], name: str, before: int) -> int | None:
-    """The latest stage of that name (or number) before another one."""
+    """Return the number of the last stage with this name or number that precedes stage `before`."""
     for stage in reversed(stages):
         if stage.number < before and stage.name and stage.name == name.lower():
             return stage.number
@@ -163,7 +166,7 @@ def _make_stage(
 
 
 def from_references(instructions: Sequence[Instruction]) -> Iterator[tuple[str, int]]:
-    """Everything that is read from elsewhere than the stage and the context, with its line."""
+    """Yield each `--from` value of COPY and RUN --mount, with its line number."""
     for one in instructions:
         if isinstance(one, ins.Copy) and one.origin:
             yield one.origin, one.line

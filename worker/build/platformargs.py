@@ -1,4 +1,4 @@
-"""The ARGs that exist without being declared: proxies in every command, platforms where a stage declares them, the image's time. Pure."""
+"""Defines the predefined ARGs: proxy variables for every command, platform ARGs, and SOURCE_DATE_EPOCH. Does no I/O."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PROXY_ARGS = frozenset(
 
 
 def platform_args(build: Platform, target: Platform, stage: str) -> dict[str, str]:
-    """BUILD… is where the build runs, TARGET… what it is for; `stage` is the target stage's name."""
+    """Return the BUILD* (this node) and TARGET* (the image) ARGs. `stage` is the name of the target stage."""
     found = {"TARGETSTAGE": stage or "default"}
     for prefix, platform in (("BUILD", build), ("TARGET", target)):
         found[f"{prefix}PLATFORM"] = str(platform)
@@ -28,7 +28,7 @@ def platform_args(build: Platform, target: Platform, stage: str) -> dict[str, st
 
 
 def parse_source_date_epoch(args: Mapping[str, str | None]) -> datetime | None:
-    """No time in the image is later than the one that the build is given, in seconds. Raises InvalidArgument."""
+    """Return SOURCE_DATE_EPOCH, the upper bound for the image's timestamps, if it is set. Raises InvalidArgument."""
     text = args.get(EPOCH_ARG)
     if not text:
         return None

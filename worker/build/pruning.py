@@ -1,4 +1,4 @@
-"""The build cache seen from outside: its list, pruning it, keeping it within its limit, making it outlive a power cut."""
+"""Maintains the build cache: lists and prunes records, enforces the size limit, and makes new records durable."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ from worker.images.layout import remove_tree
 log = structlog.get_logger()
 CACHE_FILTERS = ("until", "unused-for", "id", "parent", "type", "description", "inuse", "shared", "private")
 _MOUNT_DESCRIPTIONS = {CACHE_MOUNT_KIND: "cached mount", LOCAL_SOURCE_KIND: "local source"}
-_MAINTENANCE_DELAY = 0.2  # seconds: after a build from the cache there are only uses to note, and its answer goes first
-_DISK_SHARE_DIVISOR = 10  # a tenth of the disk is the cache's, unless a prune says otherwise
+_MAINTENANCE_DELAY = 0.2  # seconds; lets a fully cached build send its response first
+_DISK_SHARE_DIVISOR = 10  # the cache may use a tenth of the disk
 
 
 class CacheRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """One record of the cache; `size` in bytes, `shared`: an image has the same layer."""
+    """One build cache record. `size` is in bytes, and `shared` means that an image has the same layer."""
 
     id: str
     parents: tuple[str, ...] = ()
@@ -44,7 +44,7 @@ class CacheRecord(msgspec.Struct, frozen=True, kw_only=True):
     uses: int = 1
 
     def to_api(self) -> dict[str, Any]:
-        """As GET /system/df has it."""
+        """Return the record in the format of GET /system/df."""
         return {
             "ID": self.id,
             "Parents": list(self.parents) or None,
@@ -102,7 +102,7 @@ class BuildCache:
         )
 
     def filter_records(self, filters: Filters) -> list[CacheRecord]:
-        """The rows that people are shown and that a filter names. Raises InvalidArgument."""
+        """Return the user-visible records that match the filters. Raises InvalidArgument."""
         fits = _filter_predicate(filters)
         return [row for row in self.list_records() if row.kind != "internal" and fits(row)]
 
@@ -110,16 +110,16 @@ class BuildCache:
         return [row.to_api() for row in self.list_records() if row.kind != "internal"]
 
     async def prune(self, filters: Filters, *, every: bool, keep: int = 0, free: int = 0) -> dict[str, Any]:
-        """Remove what no build uses, the longest unused first: without `every` not what images share.
+        """Remove unused records, least recently used first. Records shared with images are kept unless `every` is set.
 
-        `keep` bytes of the cache stay; with `free` no more goes than gives the disk that much free space. Raises InvalidArgument.
+        Stops once the cache is down to `keep` bytes or the disk has `free` bytes available. Raises InvalidArgument.
         """
         removable = _prune_predicate(filters, every)
         removed, space = await self._remove([row for row in self.list_records() if removable(row)], keep, free)
         return {"CachesDeleted": removed or None, "SpaceReclaimed": space}
 
     async def _remove(self, rows: Iterable[CacheRecord], keep: int, free: int) -> tuple[list[str], int]:
-        """What others stand on goes after them, or stays with them."""
+        """Remove records and return their ids and the bytes freed. A parent is removed only after all its children."""
         removed: list[str] = []
         space, total = 0, sum(row.size for row in self.list_records() if not row.shared)
         pending, graves = sorted(rows, key=lambda row: row.used_at), list[Path]()
@@ -157,19 +157,19 @@ class BuildCache:
         self._wake.set()
 
     async def run(self) -> None:
-        """After builds: count, make durable, keep within the limit. Until cancelled."""
+        """Run `maintain` after builds, until canceled."""
         while True:
             await self._wake.wait()
             while not self._tools.snapshots.has_unsynced():
                 await asyncio.sleep(_MAINTENANCE_DELAY)
-                # A build that has begun meanwhile has the spare helper: counting beside it would start another process.
+                # A newly started build holds the warm helper, so measuring now would start another process.
                 if not any(self._tools.caches.is_in_use(mount.name) for mount in self._tools.caches.unmeasured()):
                     break
             self._wake.clear()
             try:
                 await self.maintain()
             except (ShoalError, OSError) as error:
-                # A helper was killed, or the disk is full: the next build comes here again.
+                # A helper was killed or the disk is full. The next build triggers a retry.
                 log.warning("the size of the build cache could not be determined", error=str(error))
 
     async def maintain(self) -> None:
@@ -202,14 +202,14 @@ class BuildCache:
 
 
 def _prune_predicate(filters: Filters, every: bool) -> Callable[[CacheRecord], bool]:
-    """What a prune may take: nothing in use, and what images share only where it is asked for. Raises InvalidArgument."""
+    """Return a predicate for prunable records: not in use, and not shared unless requested. Raises InvalidArgument."""
     fits = _filter_predicate(filters)
     with_shared = every or "shared" in filters or "private" in filters
     return lambda row: fits(row) and not row.in_use and (with_shared or not row.shared)
 
 
 def _filter_predicate(filters: Filters) -> Callable[[CacheRecord], bool]:
-    """Raises InvalidArgument."""
+    """Compile the filters into a predicate. Raises InvalidArgument."""
     moments = [parse_datetime(text) for name in ("until", "unused-for") for text in filters.values(name)]
     if len(moments) > 1:
         raise InvalidArgument("more than one until filter specified")

@@ -1,4 +1,4 @@
-"""Which paths of its context a Dockerfile reads, as far as its text tells: a client need not walk the rest."""
+"""Determines statically which context paths a Dockerfile reads, so that the client can skip the rest."""
 
 from __future__ import annotations
 
@@ -12,24 +12,26 @@ from worker.build.dockerfile import instructions as ins
 from worker.build.dockerfile.parse import parse_dockerfile
 from worker.build.download import is_url
 
-# Without variables, quotes and escapes, and without what clients' patterns mean otherwise than COPY's.
+# Excludes variables, quotes, escapes, and characters that clients' patterns interpret differently from COPY.
 _SIMPLE_PATH = re.compile(r"[\w@+=~./*?-]+", re.ASCII)
 _WILDCARD = re.compile(r"[*?]")
-_MAX_PATHS = 100  # paths: they travel as headers, and clients try each on each file
+_MAX_PATHS = 100  # they are sent as headers, and clients match each against every file
 
 
 def referenced_paths(dockerfile: str) -> tuple[str, ...] | None:
-    """Paths from the context's top, with wildcards in the last part at most; None where it may be anything. Triggers of base images
-    (ONBUILD) may read more."""
+    """Return the context-relative paths that the Dockerfile reads, or None if it may read anything.
+
+    Only the last component can contain wildcards. ONBUILD triggers of base images may read more.
+    """
     try:
         paths = {_transfer_path(source) for source in _context_sources(parse_dockerfile(dockerfile).instructions)}
     except ShoalError:
-        return None  # the build says what is wrong
+        return None  # the build will report the error
     return None if "" in paths or len(paths) > _MAX_PATHS else tuple(sorted(paths))
 
 
 def traverses_symlink(folder: Path, paths: Sequence[str]) -> bool:
-    """Whether a symbolic link lies on the way of one: what it leads to may be missing then. Blocks."""
+    """Return whether any path traverses a symbolic link, whose target may not have been transferred. Blocks."""
     for path in paths:
         parts = path.split("/")
         for depth in range(1, len(parts) + 1):
@@ -51,7 +53,7 @@ def _context_sources(instructions: Sequence[ins.Instruction]) -> Iterator[str]:
 
 
 def _transfer_path(source: str) -> str:
-    """Empty for the whole context."""
+    """Return the path to transfer for a source, or "" for the whole context."""
     if not _SIMPLE_PATH.fullmatch(source) or any(len(part) > 63 for part in source.split("/")):
         return ""
     parts = posixpath.normpath(f"/{source}").strip("/").split("/")

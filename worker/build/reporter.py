@@ -1,4 +1,4 @@
-"""A build's steps made out of its plan, and its events told to who watches."""
+"""Derives a build's steps from its plan and reports progress events."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from worker.build.plan import BuildPlan, Stage, find_stage_number
 
 
 class StepReporter:
-    """A step under way; `result` is told at its end."""
+    """Reports the progress of one running step. `result` is sent when the step ends."""
 
     def __init__(self, step: BuildStep, progress: ProgressCallback) -> None:
         self.step = step
@@ -42,7 +42,7 @@ class StepReporter:
         self._progress(Log(self.step, stream, data))
 
     def report_transfer(self, message: dict[str, Any]) -> None:
-        """One of Docker's progress messages."""
+        """Report one of Docker's progress messages."""
         detail = message.get("progressDetail") or {}
         self._progress(
             Transfer(
@@ -66,16 +66,16 @@ class BuildReporter:
         self._progress(Warned(message, line))
 
     def step_at(self, stage: Stage, position: int) -> BuildStep:
-        """Position 0 is FROM itself."""
+        """Return the step at `position` in a stage, where 0 is the FROM."""
         return self._steps[stage.number, position]
 
     def unplanned_step(self, text: str, *, after: BuildStep | None = None, runs: bool = False) -> BuildStep:
-        """A step that no plan foresaw: a trigger of a base image, the export."""
+        """Create a step that is not in the plan, such as an ONBUILD trigger or the export."""
         inputs = (after.id,) if after else ()
         return BuildStep(id=_step_id(text, *inputs, "extra"), text=text, inputs=inputs, runs=runs)
 
     def add_stage(self, stage: Stage, after: BuildStep) -> None:
-        """Foresee a stage that only a trigger reads from."""
+        """Add the steps of a stage that only an ONBUILD trigger needs."""
         for position, one in enumerate((stage.start, *stage.instructions)):
             after = self._steps[stage.number, position] = BuildStep(
                 id=_step_id(stage.number, position, one.text, after.id),
@@ -96,7 +96,7 @@ class BuildReporter:
 
     @asynccontextmanager
     async def track_step(self, step: BuildStep) -> AsyncIterator[StepReporter]:
-        """Tell of the start, and of the end or the failure. A cancelled step says nothing more."""
+        """Report the step's start, then its completion or failure. A canceled step reports nothing further."""
         self._progress(Started(step, _now()))
         running = StepReporter(step, self._progress)
         try:

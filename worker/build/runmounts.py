@@ -1,6 +1,6 @@
-"""RUN --mount: what is mounted from where, made ready before the command and taken away after it.
+"""Sets up the mounts of RUN --mount before the command and removes them afterward.
 
-`wishes()` says what counts for the cache key: a cache's content and a secret's value never do.
+`cache_key_parts()` returns their contribution to the cache key, which never includes cache contents or secret values.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
 
 class PreparedMounts(msgspec.Struct):
-    """`mounts` in OCI's words; `targets`: mount points with whether they are folders; `env` of secrets."""
+    """The OCI `mounts` of a command, their mount points as (path, is_directory) in `targets`, and extra `env` variables."""
 
     mounts: list[dict[str, Any]] = []
     targets: list[tuple[str, bool]] = []
@@ -45,7 +45,7 @@ class PreparedMounts(msgspec.Struct):
 
 
 class RunMounts:
-    """Those of one RUN, with their variables put in."""
+    """The mounts of one RUN, with variables expanded."""
 
     def __init__(self, stage: StageRunner, mounts: tuple[RunMount, ...]) -> None:
         self._stage = stage
@@ -55,14 +55,14 @@ class RunMounts:
         return [[msgspec.to_builtins(one), await self._content_key(one, running)] for one in self._mounts]
 
     async def _content_key(self, one: RunMount, running: StepReporter) -> str:
-        """What decides about a bind mount's content; for all files of a stage or an image, what stands for them."""
+        """Return a digest of a bind mount's content, or the origin's identity if a whole stage or image is mounted."""
         if one.kind != "bind":
             return ""
         identity = await origin_identity(self._stage, one.origin, running)
         if not identity:
             return await self._digest(one, running)
         if not one.source.strip("/") and origin_context(self._stage, one.origin) is None:
-            return identity  # a context's changes with its files' times, too
+            return identity  # not for a context, whose identity also changes with mtimes
         known, key = self._stage.build.tools.digests, cache_key("mounted", identity, one.source)
         if key not in known:
             known[key] = {"digest": await self._digest(one, running)}
@@ -76,7 +76,7 @@ class RunMounts:
         return str(found["digest"])
 
     async def prepare(self, folder: Path, running: StepReporter, stack: AsyncExitStack) -> PreparedMounts:
-        """Everything in its place until `stack` ends; `folder` is the step's own."""
+        """Set up all mounts until `stack` closes. `folder` is the step's private directory."""
         ready = PreparedMounts()
         stack.callback(unmount_subpaths, folder)
         for number, one in enumerate(self._mounts):
@@ -130,7 +130,7 @@ class RunMounts:
     def _mount_subpath(
         self, one: RunMount, root: Path, folder: Path, number: int, ready: PreparedMounts, *, read_only: bool
     ) -> None:
-        """Mount a part of `root`, resolved inside of it."""
+        """Bind-mount the mount's source path, resolved within `root`."""
         top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             part = open_in_root(top, one.source.strip("/") or ".", os.O_PATH)
@@ -176,7 +176,7 @@ class RunMounts:
         ready.targets.append((target, False))
 
     async def _add_ssh_agents(self, folder: Path, stack: AsyncExitStack, ready: PreparedMounts) -> None:
-        """The first one's socket is in SSH_AUTH_SOCK, unless the Dockerfile has put another there."""
+        """Mount the SSH agent sockets. SSH_AUTH_SOCK points to the first, unless the Dockerfile sets it."""
         client, wanted = self._stage.build.client, [one for one in self._mounts if one.kind == "ssh"]
         for number, one in enumerate(wanted):
             id, target = one.id or "default", one.target or f"/run/buildkit/ssh_agent.{number}"
@@ -203,7 +203,7 @@ def _add_tmpfs(one: RunMount, ready: PreparedMounts) -> None:
 def _expand_mount(stage: StageRunner, one: RunMount) -> RunMount:
     state = stage.state
     texts = {name: state.expand(getattr(one, name)) for name in ("source", "id", "mode", "uid", "gid", "size")}
-    has_own = one.kind in ("secret", "ssh")  # a place, where none is given
+    has_own = one.kind in ("secret", "ssh")  # these kinds have a default target
     target = "" if has_own and not one.target else state.resolve_path(state.expand(one.target)).rstrip("/")
     if not target and not has_own:
         raise InvalidArgument(f"invalid mount target {one.target or '/'!r}: it is the root itself")

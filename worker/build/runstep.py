@@ -1,4 +1,4 @@
-"""RUN of a stage: its command, its cache key, and running it on a miss."""
+"""Implements RUN: builds the command, computes its cache key, and runs it on a cache miss."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ from worker.runtime.syscalls import open_in_root
 if TYPE_CHECKING:
     from worker.build.stage import StageRunner
 
-_SCRIPT_DIR = "/dev/pipes"  # where a heredoc with a "#!" line is put for its command
+_SCRIPT_DIR = "/dev/pipes"  # where a heredoc with a shebang is mounted
 
 
 class _Script(msgspec.Struct, frozen=True):
-    """`words` to run; `body` is a file of its own that they name, where there is one."""
+    """The argv to run (`words`) and, if it names a script file, that file's `body`."""
 
     words: list[str]
     body: bytes = b""
@@ -73,7 +73,7 @@ async def _execute(
     network: str,
     bench: StepOverlay,
 ) -> int:
-    """The command's exit code."""
+    """Run the command and return its exit code."""
     build, config = stage.build, stage.state.config
     async with AsyncExitStack() as stack:
         ready = await mounts.prepare(bench.directory, running, stack)
@@ -101,7 +101,7 @@ async def _execute(
 
 
 async def _create_mount_points(stage: StageRunner, bench: StepOverlay, ready: PreparedMounts) -> list[str]:
-    """Mount points that the root file system lacks."""
+    """Create the mount points that the root file system lacks, and return their paths."""
     targets = [target for target in ready.targets if not target[0].startswith(("/dev/", "/proc/", "/sys/"))]
     if not targets:
         return []
@@ -110,7 +110,7 @@ async def _create_mount_points(stage: StageRunner, bench: StepOverlay, ready: Pr
 
 
 def _exists_in_root(root: Path, path: str) -> bool:
-    """A base image's working directory may be missing: it is made as Docker makes it."""
+    """Return whether the path exists. A base image may lack its working directory, which is then created, as in Docker."""
     top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.close(open_in_root(top, path.strip("/") or ".", os.O_PATH))
@@ -129,12 +129,12 @@ def _environment(stage: StageRunner, ready: PreparedMounts) -> list[str]:
 
 
 def _history_args(args: list[str]) -> list[str]:
-    """How Docker's history tells of build arguments."""
+    """Format build arguments as Docker's image history does."""
     return [f"|{len(args)}", *args] if args else []
 
 
 def _make_script(stage: StageRunner, one: ins.Run) -> _Script:
-    """A heredoc alone is the script itself; beside other words the shell gets it as it stands."""
+    """Build the command. A lone heredoc is the script itself; otherwise the line and its heredocs go to the shell verbatim."""
     if not one.heredocs:
         return _Script(stage.state.command_argv(one.command))
     line = one.command.words[0]

@@ -1,4 +1,4 @@
-"""Networks of RUN: a sandbox for each command that runs at the same time, kept for the build's next one."""
+"""Provides network sandboxes for RUN: one per concurrent command, reused within the build."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from common.ids import hex_id
 from worker.engine.spec.networking import netns_path, sandbox_file_mounts
 from worker.network.base import Attachment, Networks, Sandbox, SandboxSpec
 
-HOSTNAME = "buildkitsandbox"  # what commands of Docker's builds see
+HOSTNAME = "buildkitsandbox"  # the same as in Docker's builds
 
 
 class SandboxPool:
-    """`async with Sandboxes(…) as pool: async with pool.take("default") as (namespace, mounts): …`"""
+    """The sandboxes of one build. Use it as an async context manager, which closes them on exit."""
 
     def __init__(self, networks: Networks, extra_hosts: Sequence[str], users: str = "") -> None:
         self._networks = networks
@@ -37,9 +37,9 @@ class SandboxPool:
 
     @asynccontextmanager
     async def acquire(self, mode: str) -> AsyncIterator[tuple[str | None, list[dict[str, Any]]]]:
-        """The namespace's path (None: the host's) and the mounts of /etc's files. Raises NotFound for an unknown network.
+        """Yield the namespace path (None for the host's) and the /etc file mounts. Raises NotFound for an unknown network.
 
-        /etc/hostname is none of them: what a build writes there is the image's.
+        /etc/hostname is not mounted, so that what a build writes there ends up in the image.
         """
         idle = self._idle.setdefault(mode, [])
         sandbox = idle.pop() if idle else await self._create_sandbox("bridge" if mode in ("", "default") else mode)
@@ -53,7 +53,7 @@ class SandboxPool:
         if self._user_namespace and network == "host":
             raise InvalidArgument("cannot share the host's network namespace when user namespaces are enabled")
         id = hex_id()
-        self._sandbox_ids.append(id)  # before it is there: whatever happens, closing it is harmless
+        self._sandbox_ids.append(id)  # registered first, since closing a missing sandbox is harmless
         spec = SandboxSpec(
             container_id=id,
             name=f"build-{id[:12]}",

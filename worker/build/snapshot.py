@@ -1,4 +1,4 @@
-"""One step's result, a stack of them, and the little that is done to their folders."""
+"""Defines snapshots (the result of one step), stacks of them, and helpers for their directories."""
 
 from __future__ import annotations
 
@@ -13,10 +13,12 @@ from worker.runtime.syscalls import syncfs
 
 
 class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
-    """`parent`: the snapshot below, empty on a base image or on nothing; `base`: the base image's chain ids, lowest first.
+    """The file changes made by one step.
 
-    `link`: the short name of its diff folder while it has one; `chain`: the layer that is the same, to which the folder went, or
-    that was there already. Both are empty where the step changed nothing. `size` in bytes, -1 not counted yet.
+    `parent` is the snapshot below, or empty if this one is directly on the base image. `base` holds that image's chain ids,
+    lowest first. `link` is the short name of the diff directory while there is one. `chain` is the equivalent layer, which either
+    took over the directory or already existed. Both are empty if the step changed nothing. `size` is in bytes, or -1 if not yet
+    measured.
     """
 
     id: str
@@ -38,14 +40,14 @@ class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LayerStack(msgspec.Struct, frozen=True):
-    """A root file system: a base image's layers and the snapshots on them, lowest first."""
+    """A root file system: a base image's layers and the snapshots on top of them, lowest first."""
 
     base: tuple[str, ...] = ()
     snapshots: tuple[str, ...] = ()
 
 
 def sync_filesystem(folder: Path) -> None:
-    """Bring everything of the folder's file system to the disk. Blocks: call it in a thread."""
+    """Flush the file system that holds `folder` to disk. Blocks, so call it in a thread."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         syncfs(descriptor)
@@ -54,7 +56,7 @@ def sync_filesystem(folder: Path) -> None:
 
 
 def copy_owner_and_mode(folder: Path, model: Path | None) -> None:
-    """Give a new root folder the owner and mode of the one below it."""
+    """Give a new root directory the owner and mode of `model`, the root of the layer below."""
     if model is not None:
         status = model.stat()
         os.chown(folder, status.st_uid, status.st_gid)

@@ -1,7 +1,8 @@
-"""Snapshots: what single steps changed, kept under their cache keys. The build cache is these and the cache mounts.
+"""Stores snapshots by cache key. Together with the cache mounts, they form the build cache.
 
-A snapshot becomes a layer only when an image needs it (layers.py): a stage that is only copied from costs no tar and no
-compression. Its record is written at once, and counts after a power cut only where `seal()` came before it: `boot` tells.
+A snapshot becomes a layer only when an image needs it (worker/build/finish.py), so a stage that is only copied from is never
+archived or compressed. A record is written immediately but not synced. Until `flush()` it carries the boot id in `boot`, and it
+is discarded after a reboot.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from worker.node.locks import KeyedLocks
 
 
 class SnapshotStore:
-    """All of one node. Snapshots of a build under way are held and never go."""
+    """Holds all snapshots of one node. Those used by a running build are pinned and never evicted."""
 
     def __init__(self, layout: BuildLayout, layers: LayerStore) -> None:
         self._layout = layout
@@ -35,11 +36,11 @@ class SnapshotStore:
         self._by_key: dict[str, str] = {}
         self._pin_counts: Counter[str] = Counter()
         self._dirty: set[str] = set()
-        self._move_locks = KeyedLocks()  # by id: who mounts a snapshot, and who makes a layer of it
+        self._move_locks = KeyedLocks()  # by id; serializes mounting a snapshot and converting it to a layer
         self.boot_id = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
     def load(self) -> None:
-        """Read the records; those that a power cut may have torn are left out. Before the garbage collection asks for chains()."""
+        """Read the records, skipping any that a power loss may have torn. Must run before image garbage collection."""
         found = {}
         for record in self._layout.snapshots.glob("*/snapshot.json"):
             snapshot = msgspec.json.decode(record.read_bytes(), type=Snapshot)
@@ -52,7 +53,7 @@ class SnapshotStore:
                 self._dirty.add(snapshot.id)
 
     def start_up(self) -> None:
-        """Forget what is not whole, with all that stands on it; make the links anew. After the image store has started."""
+        """Evict incomplete snapshots and their descendants, and recreate the links. Must run after the image store has started."""
         for snapshot in sorted(self._by_id.values(), key=lambda one: one.created_at):
             if not self._is_intact(snapshot):
                 self.evict(snapshot.id)
@@ -82,7 +83,7 @@ class SnapshotStore:
         return self._by_id[id] if id else None
 
     def referenced_chains(self) -> Iterator[str]:
-        """Chain ids of layers that the cache needs."""
+        """Yield the chain ids of the layers that the cache needs."""
         for snapshot in self._by_id.values():
             yield from snapshot.base
             if snapshot.chain:
@@ -98,14 +99,14 @@ class SnapshotStore:
         return self._pin_counts[id] > 0
 
     def record_hit(self, snapshot: Snapshot) -> Snapshot:
-        """Note that a build found it in the cache; written with the next seal()."""
+        """Record a cache hit. It is persisted by the next `flush()`."""
         found = msgspec.structs.replace(self._by_id[snapshot.id], used_at=_now(), uses=snapshot.uses + 1)
         self._by_id[snapshot.id] = found
         self._dirty.add(snapshot.id)
         return found
 
     def commit(self, upper: Path | None, key: str, stack: LayerStack, description: str) -> Snapshot:
-        """Keep what a step on `stack` changed: its folder `upper` is moved here (None: nothing). Short renames only."""
+        """Store a step's changes on top of `stack` by renaming `upper` into the cache. None means no changes."""
         link = self._layers.new_link_name() if upper else ""
         snapshot = self._new_snapshot(key, stack, description, link=link, size=-1 if upper else 0)
         with translate_disk_full("the build cache"):
@@ -116,7 +117,7 @@ class SnapshotStore:
         return self._add(snapshot)
 
     def commit_layer(self, chain: str, key: str, stack: LayerStack, description: str) -> Snapshot:
-        """Keep an image's layer as what a step on `stack` changed."""
+        """Store an existing image layer as a step's changes on top of `stack`."""
         snapshot = self._new_snapshot(key, stack, description, chain=chain, size=self._layers.get(chain).size)
         self._layout.snapshot_dir(snapshot.id).mkdir(mode=0o711)
         return self._add(snapshot)
@@ -149,14 +150,14 @@ class SnapshotStore:
 
     @asynccontextmanager
     async def prevent_moves(self, ids: Iterable[str]) -> AsyncIterator[None]:
-        """None of these becomes a layer, which moves its folder, while somebody else is inside of such a block. In a stack's order."""
+        """Lock the snapshots against conversion to layers, which moves their directories. Pass the ids in stack order."""
         async with AsyncExitStack() as locks:
             for id in ids:
                 await locks.enter_async_context(self._move_locks[id])
             yield
 
     def record_layer(self, id: str, chain: str) -> None:
-        """The snapshot is the layer `chain`, which took its folder or was there before."""
+        """Record that the snapshot is now the layer `chain`, which took over its directory or already existed."""
         old, size = self._by_id[id], self._layers.get(chain).size
         link = old.link if self._layout.diff_dir(id).exists() else ""
         self._by_id[id] = msgspec.structs.replace(old, chain=chain, link=link, size=size)
@@ -165,30 +166,30 @@ class SnapshotStore:
             self._unlink(old)
 
     def lower_links(self, stack: LayerStack) -> list[str]:
-        """What to mount, highest first."""
+        """Return the short link names of the lower directories to mount, topmost first."""
         names = [self._layers.get(chain).link for chain in stack.base]
         changed = (self._by_id[id] for id in stack.snapshots if not self._by_id[id].is_empty)
         names.extend(one.link or self._layers.get(one.chain).link for one in changed)
         return names[::-1]
 
     def chains_to_mount(self, stack: LayerStack) -> list[str]:
-        """The layers among what is mounted."""
+        """Return the chain ids of the image layers that mounting the stack requires."""
         own = (self._by_id[id] for id in stack.snapshots)
         return [*stack.base, *(one.chain for one in own if one.chain and not one.link)]
 
     def top_dir(self, stack: LayerStack) -> Path | None:
-        """The folder whose owner and mode the root has, while its layer is mounted; None for a stack of nothing."""
+        """Return the topmost directory, which sets the root's owner and mode, or None if empty. Valid while its layer is mounted."""
         names = self.lower_links(stack)
         return (self._layout.links / names[0]).resolve() if names else None
 
     def has_unsynced(self) -> bool:
-        """Whether a power cut would take some."""
+        """Return whether a power loss would lose any snapshot."""
         return any(self._by_id[id].boot for id in self._dirty)
 
     async def flush(self, sizes: dict[str, int]) -> None:
-        """Make all new snapshots outlive a power cut, and note their sizes."""
+        """Make all new snapshots durable and record their sizes."""
         pending = [*self._dirty]
-        # A sync writes out all that any program has on this disk: a build from the cache has only used what is sealed.
+        # syncfs flushes every process's writes on this disk, so skip it if the build only used durable snapshots.
         if self.has_unsynced():
             await asyncio.to_thread(sync_filesystem, self._layout.snapshots)
         for id in pending:
@@ -198,7 +199,7 @@ class SnapshotStore:
             self._dirty.discard(id)
 
     def evict(self, id: str) -> Path | None:
-        """Take a snapshot that nothing stands on out of the cache; the caller removes the folder that is returned."""
+        """Remove a snapshot that has no children and return its renamed directory, which the caller must delete."""
         snapshot = self._by_id.pop(id)
         self._dirty.discard(id)
         if self._by_key.get(snapshot.key) == id:

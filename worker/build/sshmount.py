@@ -1,4 +1,4 @@
-"""RUN --mount=type=ssh: a socket in the container that leads to an agent of the build's client."""
+"""Implements RUN --mount=type=ssh: a socket in the container that forwards to the client's SSH agent."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from worker.build.base import BuildClient
 async def serve_ssh_agent(
     client: BuildClient, id: str, path: Path, owner: tuple[int, int], mode: int
 ) -> AsyncIterator[None]:
-    """`path` is a socket while the block lasts; each connection to it talks to the client's agent `id`."""
+    """Listen on `path` during the block and forward each connection to the client's agent `id`."""
     talks: set[asyncio.Task[None]] = set()
 
     async def handle_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -29,7 +29,7 @@ async def serve_ssh_agent(
             writer.close()
 
     folder = os.open(path.parent, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:  # by the descriptor: a socket's path has at most 107 bytes
+    try:  # bind through the descriptor, since socket paths are limited to 107 bytes
         server = await asyncio.start_unix_server(handle_connection, f"/proc/self/fd/{folder}/{path.name}")
     finally:
         os.close(folder)

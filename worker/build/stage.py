@@ -1,4 +1,4 @@
-"""One stage from its FROM to its last instruction: looks into the cache first, and works where that has nothing."""
+"""Runs one stage from its FROM to its last instruction, executing only the steps that miss the cache."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ from worker.build.work import Build, StageResult, cache_key
 from worker.distribution import platforms
 from worker.images.config import ImageConfig, RootFS
 
-# What a step does when it is not in the cache: the folder of its changes is handed on, None where there are none.
+# Executes a step on a cache miss. Its argument commits the directory of changes, or None if there are none.
 StepExecutor = Callable[[Callable[[Path | None], Snapshot]], Awaitable[Snapshot]]
 
 
 class StageRunner:
-    """`run()` once. `state` is the config so far, `stack` and `identity` the files so far."""
+    """Runs one stage, once. `state` is the config so far, and `stack` and `identity` describe the files so far."""
 
     def __init__(self, build: Build, stage: Stage, start: Callable[[Stage], None]) -> None:
-        """`start` begins another stage."""
+        """Prepare a stage. `start` is called to launch another one."""
         self.build = build
         self._start_stage = start
         self.stage = stage
@@ -60,7 +60,7 @@ class StageRunner:
         return self.result()
 
     def result(self) -> StageResult:
-        """As it is now."""
+        """Return the stage's result so far."""
         base = self._base_result
         return StageResult(
             image=msgspec.structs.replace(base.image, config=self.state.config, author=self.state.author),
@@ -98,7 +98,7 @@ class StageRunner:
         )
 
     async def _run_triggers(self, after: BuildStep) -> None:
-        """ONBUILD of the base: each runs as if it stood behind FROM."""
+        """Run the base image's ONBUILD triggers as if they followed the FROM."""
         texts, reporter = self.state.config.on_build or [], self.build.reporter
         self.state.config = msgspec.structs.replace(self.state.config, on_build=None)
         if texts and self.context and self.context.whole:
@@ -116,7 +116,7 @@ class StageRunner:
                 await self._run_step(after, one)
 
     def _start_missing_stages(self, numbers: Iterable[int], after: BuildStep) -> None:
-        """Begin stages that nothing but a trigger reads from: no plan could know of it."""
+        """Start the stages that only a trigger reads from, which the plan could not foresee."""
         for number in numbers:
             if number not in self.build.stages:
                 stage = self.build.plan.every[number]
@@ -145,7 +145,7 @@ class StageRunner:
             self.append_history(text, None)
 
     def _report_if_seen(self, running: StepReporter, text: str) -> None:
-        """Steps that change the config alone need no cache, but people look for it: it is told where the same was here before."""
+        """Report a config-only step as cached if it was seen before. It needs no cache, but users expect the label."""
         known, key = self.build.tools.digests, cache_key("config", self.identity, text, self._config_digest())
         chain = self._cache_from.match_step(text)
         if self._can_use_cache(chain) and (key in known or chain is not None):
@@ -153,7 +153,7 @@ class StageRunner:
         known[key] = {}
 
     def _config_digest(self) -> str:
-        """What stands for it. Most steps leave it as it is, and writing it out for each was a tenth of a build from the cache."""
+        """Return the config's digest. It is memoized because encoding it at every step takes a tenth of a fully cached build."""
         if self._config_digest_cache[0] is not self.state.config:
             self._config_digest_cache = (
                 self.state.config,
@@ -162,14 +162,14 @@ class StageRunner:
         return self._config_digest_cache[1]
 
     def append_history(self, text: str, snapshot: Snapshot | None) -> None:
-        """Go on from a snapshot with a line of history."""
+        """Append a history entry and, if there is a snapshot, push it onto the stack."""
         self._history.append((text, snapshot))
         if snapshot is not None:
             self.stack = LayerStack(self.stack.base, (*self.stack.snapshots, snapshot.id))
             self.identity = snapshot.id
 
     async def run_with_cache(self, running: StepReporter, key: str, text: str, work: StepExecutor) -> None:
-        """Go on from the step's result: from the cache, from an image of --cache-from, or from what `work` makes now."""
+        """Apply a step's result, taken from the cache, from a --cache-from image, or by calling `work`."""
         tools = self.build.tools
         async with tools.steps[key]:
             if (found := self._find_cached(key, text)) is not None:
@@ -182,7 +182,7 @@ class StageRunner:
         self.append_history(text, found)
 
     def _can_use_cache(self, chain: str | None) -> bool:
-        """Whether this node's cache counts for a step; `chain` is what an image of --cache-from has for it."""
+        """Return whether the local cache may be used for a step. `chain` is the step's match in a --cache-from image."""
         return not self._no_cache and (chain is not None or not self.build.request.cache_from_only)
 
     def _find_cached(self, key: str, text: str) -> Snapshot | None:
@@ -201,13 +201,13 @@ class StageRunner:
 
 
 def _image_reference(text: str) -> str:
-    """A named context may say that it is an image: docker-image://busybox."""
+    """Strip the docker-image:// prefix that a named context may have."""
     return text.removeprefix("docker-image://")
 
 
 @contextmanager
 def _annotate_errors(one: Instruction) -> Iterator[None]:
-    """Errors name the instruction and its line; a command that failed is shown with its words already."""
+    """Prefix errors with the instruction and its line. BuildFailed is left alone, since it already quotes the command."""
     try:
         yield
     except ShoalError as error:
@@ -218,8 +218,10 @@ def _annotate_errors(one: Instruction) -> Iterator[None]:
 
 
 async def run_stages(build: Build, keep: Callable[[Stage], Coroutine[Any, Any, None]]) -> None:
-    """Run all stages side by side; each waits for those it reads from. `keep` makes an image of one that is not the target, where the
-    build wants that. Raises what the first failing one raises."""
+    """Run all stages concurrently, each waiting for those it reads from. Raises the error of the first stage that fails.
+
+    `keep` creates an image from a non-target stage, if the request sets `every_stage`.
+    """
     try:
         async with asyncio.TaskGroup() as group:
 
@@ -240,7 +242,7 @@ async def run_stages(build: Build, keep: Callable[[Stage], Coroutine[Any, Any, N
 
 
 async def _try_unneeded_stage(build: Build, stage: Stage, keep: Callable[[Stage], Coroutine[Any, Any, None]]) -> None:
-    """What nothing needs may fail: releases left it out, and its build went well."""
+    """Save an unneeded stage's image, tolerating failure. Earlier releases skipped such stages, so those builds succeeded."""
     try:
         await keep(stage)
     except ShoalError:
@@ -250,5 +252,5 @@ async def _try_unneeded_stage(build: Build, stage: Stage, keep: Callable[[Stage]
 
 
 def _root_cause(failed: BaseExceptionGroup[BaseException]) -> BaseException:
-    """The error that counts: a stage's own, not that of one that waited for it."""
+    """Return the first ShoalError, so that a stage's own error wins over that of a stage waiting for it."""
     return next((one for one in failed.exceptions if isinstance(one, ShoalError)), failed.exceptions[0])

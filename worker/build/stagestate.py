@@ -1,6 +1,6 @@
-"""A stage's image config while its instructions go by, with the history that it writes. Pure.
+"""Tracks a stage's image config as instructions are applied, and produces their history lines. Does no I/O.
 
-Instructions that change files are others' work; here they only leave their line of history.
+File changes are handled by worker/build/copystep.py and worker/build/runstep.py.
 """
 
 from __future__ import annotations
@@ -36,15 +36,15 @@ _KEY_VALUE_WARNING = "LegacyKeyValueFormat: the value of {0} begins with '=': wr
 
 
 class StageState:
-    """`config` as the stage's image would have it now. `given`: the request's build arguments; `outer`: ARGs before the first FROM."""
+    """Holds the stage's current image `config`. `given` is the request's build arguments, and `outer` the global ARGs."""
 
     def __init__(
         self, config: ContainerConfig, given: Mapping[str, str | None], outer: Mapping[str, str], escape: str
     ) -> None:
         self.config = config
         self.escape = escape
-        self.args: dict[str, str] = {}  # declared with a value, and not hidden by a later ENV
-        self.warnings: list[str] = []  # of the last instruction
+        self.args: dict[str, str] = {}  # ARGs that have a value and are not shadowed by a later ENV
+        self.warnings: list[str] = []  # from the last instruction
         self._expander = Expander(escape)
         self._request_args = given
         self._global_args = outer
@@ -52,14 +52,14 @@ class StageState:
         self.author = ""
 
     def inherit_from(self, image: ImageConfig, args: Mapping[str, str]) -> None:
-        """Go on from a base, with the ARGs of the stage that made it. RUN and $PATH always have a path."""
+        """Start from a base image and the ARGs of the stage that produced it. PATH gets a default if it is unset."""
         self.config, self.author = image.config, image.author
         if "PATH" not in self.environment():
             self._update_config(env=[*self.config.env, DEFAULT_PATH])
         self.args = {name: value for name, value in args.items() if name not in self.environment()}
 
     def variables(self) -> dict[str, str]:
-        """What "$name" means now: of ENV and ARG the later one counts."""
+        """Return the variables in scope. If ENV and ARG both set a name, the later one wins."""
         return self.environment() | self.args
 
     def environment(self) -> dict[str, str]:
@@ -72,17 +72,17 @@ class StageState:
         return list(self.config.shell or DEFAULT_SHELL)
 
     def command_argv(self, command: Command) -> list[str]:
-        """What is run for a command of the Dockerfile."""
+        """Return the argv for a Dockerfile command."""
         if command.shell and (text := command.words[0]).startswith("[") and text.endswith("]"):
             self.warnings = [_JSON_ARGS_WARNING.format(text)]
         return [*self.shell(), *command.words] if command.shell else list(command.words)
 
     def build_args(self) -> list[str]:
-        """ARGs as environment variables of RUN, sorted."""
+        """Return the ARGs as sorted environment variables for RUN."""
         return [f"{name}={value}" for name, value in sorted(self.args.items())]
 
     def proxy_env(self) -> list[str]:
-        """Proxies of the request, in small and in capital letters: every RUN has them, and no cache key."""
+        """Return the request's proxy variables in lowercase and uppercase. Every RUN gets them, but no cache key includes them."""
         taken = {name.lower() for name in self.variables()}
         found = {
             name: self._request_args.get(name) or self._request_args.get(name.swapcase()) for name in sorted(PROXY_ARGS)
@@ -90,14 +90,14 @@ class StageState:
         return [f"{name}={value}" for name, value in found.items() if value and name.lower() not in taken]
 
     def resolve_path(self, text: str) -> str:
-        """An absolute, clean path for one relative to the working directory; an end of "/" or "/." is kept as "/"."""
+        """Resolve a path against the working directory and normalize it. A trailing "/" or "/." is kept as "/"."""
         joined = posixpath.normpath(posixpath.join(self.config.working_dir or "/", text))
         joined = "/" + joined.lstrip("/")
         folder = text.endswith(("/", "/.")) or text in (".", "")
         return joined + "/" if folder and joined != "/" else joined
 
     def apply(self, one: Instruction) -> str:
-        """Take one instruction into the config; return its line of history. Raises InvalidArgument."""
+        """Apply one instruction to the config and return its history line. Raises InvalidArgument."""
         self.warnings = []
         handler = getattr(self, f"_{type(one).__name__.lower()}")
         text: str = handler(one)
@@ -123,7 +123,7 @@ class StageState:
         return self._nop_history(f"ARG {' '.join(shown)}")
 
     def _env(self, one: ins.Env) -> str:
-        variables = self.variables()  # of before the line: its own pairs do not see each other
+        variables = self.variables()  # pairs on the same line do not see each other
         expand = self._expander.expand
         pairs = [(expand(name, variables), expand(value, variables)) for name, value in one.pairs]
         self.warnings = [_KEY_VALUE_WARNING.format(name) for name, value in one.pairs if value.startswith("= ")]
@@ -159,7 +159,7 @@ class StageState:
         words = self.command_argv(one.command)
         self._update_config(entrypoint=words or None)
         if not self._command_set:
-            self._update_config(cmd=None)  # the base's command was meant for the base's entrypoint
+            self._update_config(cmd=None)  # the base image's command was meant for its own entrypoint
         return self._nop_history(f"ENTRYPOINT {_format_argv(words)}")
 
     def _expose(self, one: ins.Expose) -> str:
@@ -204,7 +204,7 @@ class StageState:
 
 
 def parse_exposed_ports(word: str) -> list[str]:
-    """ "8000-8002/udp" as single ports; of a mapping "[address:]8080:80" the container's. Raises InvalidArgument."""
+    """Expand "8000-8002/udp" into single ports. For "[address:]8080:80", use the container port. Raises InvalidArgument."""
     numbers, _, protocol = word.lower().rpartition(":")[2].partition("/")
     first, _, last = numbers.partition("-")
     if not first.isdigit() or (last and not last.isdigit()) or protocol not in ("", "tcp", "udp", "sctp"):

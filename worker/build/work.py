@@ -1,4 +1,4 @@
-"""What the parts of one build share: the node's tools and the build's own things."""
+"""Defines the state that the parts of a build share: node-wide components and per-build data."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _MAX_DIGESTS = 10_000
 
 
 class DigestCache(dict[str, dict[str, Any]]):
-    """What parts of stages and images are worth, as far as it was found out; it begins anew when there are very many."""
+    """Memoizes the digests of sources in stages, images and contexts. It is cleared when it reaches its size limit."""
 
     def __setitem__(self, key: str, value: dict[str, Any]) -> None:
         if len(self) >= _MAX_DIGESTS:
@@ -46,7 +46,7 @@ class DigestCache(dict[str, dict[str, Any]]):
 
 @dataclass(frozen=True)
 class BuilderComponents:
-    """The node's."""
+    """Holds the node-wide components that all builds share. `bench` mounts overlays, and `spare` is the warm helper."""
 
     settings: Settings
     images: LocalImages
@@ -59,15 +59,16 @@ class BuilderComponents:
     containers: CommandRunner
     spare: WarmHelper = field(default_factory=WarmHelper)
     digests: DigestCache = field(default_factory=DigestCache)
-    steps: KeyedLocks = field(default_factory=KeyedLocks)  # by cache key: the same step of two builds is done once
+    # by cache key, so concurrent builds run an identical step once
+    steps: KeyedLocks = field(default_factory=KeyedLocks)
 
 
 @dataclass(frozen=True)
 class StageResult:
-    """A stage's end. `image` holds its config, and the history of what it was built from; `history` what it added.
+    """The result of a stage. `image` holds its config and the base's history, and `history` the entries that the stage added.
 
-    `args`: the ARGs that a stage built on it has, too. `identity` stands for the files: a base's chain id or the last snapshot's id.
-    `unchanged`: the id of the image that it was built from, where it added nothing.
+    `args` are the ARGs that derived stages inherit. `identity` identifies the files: the base's chain id or the last snapshot's
+    id. `unchanged` is the base image's id if the stage added nothing.
     """
 
     image: ImageConfig
@@ -80,7 +81,7 @@ class StageResult:
 
 @dataclass(frozen=True)
 class Build:
-    """One build's."""
+    """The state of one running build."""
 
     tools: BuilderComponents
     request: BuildRequest
@@ -95,11 +96,11 @@ class Build:
     bases: BaseImages
     hold: PinSet
     leftovers: IntermediateContainers | None = None
-    held: list[str] = field(default_factory=list)  # ids of snapshots
+    held: list[str] = field(default_factory=list)  # ids of pinned snapshots
     stages: dict[int, asyncio.Task[StageResult]] = field(default_factory=dict)
 
     async def wait_for_stage(self, number: int) -> StageResult:
-        """Another stage's end. Where that fails, the build ends who waits here, unless nothing needs either of them."""
+        """Wait for a stage's result. If a required stage fails, block until canceled; an unneeded stage's error is raised."""
         task = self.stages[number]
         await asyncio.wait([task])
         if number in self.plan.spare:
@@ -109,13 +110,13 @@ class Build:
         return task.result()
 
     def pin_snapshot(self, snapshot: Snapshot) -> Snapshot:
-        """Hold a snapshot until the build has ended."""
+        """Pin a snapshot until the build ends."""
         self.tools.snapshots.pin([snapshot.id])
         self.held.append(snapshot.id)
         return snapshot
 
 
 def cache_key(kind: str, below: str, *parts: object) -> str:
-    """The name of a step's result: what it is done on and all that decides it. Parts must be JSON."""
+    """Return the cache key of a step from its parent state `below` and its inputs. `parts` must be JSON-serializable."""
     text = json.dumps([kind, below, *parts], sort_keys=True)
     return hashlib.sha256(text.encode("utf-8", "surrogateescape")).hexdigest()

@@ -1,6 +1,6 @@
-"""Where steps work: a new folder over a stack of layers and snapshots, mounted while a step needs it, gone after it.
+"""Provides temporary overlay mounts for build steps, on top of a stack of layers and snapshots.
 
-What a crash leaves is unmounted and removed by the next start.
+The next daemon start unmounts and removes whatever a crash left behind.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ from worker.images.overlay import LayerMounter, lazy_unmount, mounts_below
 from worker.images.rootfs import INIT_LINK
 from worker.node.users import UserNamespace
 
-_MAX_INLINE_FILES, _MAX_INLINE_BYTES = 40, 1 << 20  # files, and their bytes, that are removed in about a millisecond
-LowerDirs = AbstractAsyncContextManager[list[str]]  # short names, highest first, which hold as long as the block lasts
+_MAX_INLINE_FILES, _MAX_INLINE_BYTES = 40, 1 << 20  # files and bytes that can be removed in about 1 ms
+LowerDirs = AbstractAsyncContextManager[list[str]]  # short link names, topmost first, valid during the block
 
 
 class StepOverlay:
-    """`root` is the whole root file system, `upper` what was changed in it, `folder` holds both and more of the step's."""
+    """The overlay of one step. `root` is the merged view, `upper` holds the changes, and `directory` is the step's work directory."""
 
     def __init__(self, mounter: LayerMounter, folder: Path, layers: Callable[[], LowerDirs]) -> None:
-        """`layers`: what it stands on, which may be called otherwise each time."""
+        """Prepare an overlay. `layers` provides the lower directories, whose names may differ between calls."""
         self._mounter = mounter
         self._mounted = False
         self._layers = layers
@@ -37,7 +37,7 @@ class StepOverlay:
         self.upper = self.root = folder / "upper"
 
     async def mount(self) -> None:
-        """With nothing to stand on the changes are all there is."""
+        """Mount the overlay. Without lower directories, `upper` itself serves as the root."""
         async with self._layers() as names:
             if names:
                 await self._mounter.mount(self.directory, names)
@@ -45,7 +45,7 @@ class StepOverlay:
 
     @asynccontextmanager
     async def id_mapped(self, users: UserNamespace) -> AsyncIterator[None]:
-        """For a command whose users are others than the machine's, as long as the block lasts."""
+        """Remount with id mapping during the block, if the command runs in a user namespace."""
         if users.ids is None:
             yield
             return
@@ -58,7 +58,7 @@ class StepOverlay:
         await self.mount()
 
     async def unmount(self) -> None:
-        """Idempotent. From here on `upper` may be moved away."""
+        """Unmount, after which `upper` may be moved. Idempotent."""
         if self._mounted:
             self._mounted = False
             await asyncio.shield(self._mounter.unmount(self.directory))
@@ -82,7 +82,7 @@ class StepOverlays:
 
     @asynccontextmanager
     async def temp_dir(self) -> AsyncIterator[Path]:
-        """An empty folder for as long as the block lasts."""
+        """Provide an empty directory during the block."""
         with translate_disk_full("the build"):
             folder = self._layout.create_work_dir()
         try:
@@ -92,7 +92,7 @@ class StepOverlays:
 
     @asynccontextmanager
     async def open(self, stack: LayerStack, *, runs: bool = False) -> AsyncIterator[StepOverlay]:
-        """A bench on `stack`. `runs`: with the mount points that a container needs, which never show in `upper`."""
+        """Mount an overlay on `stack`. `runs` adds the mount points that a container needs, which never appear in `upper`."""
         async with self._mounted_layers.keep_mounted(self._snapshots.chains_to_mount(stack)), self.temp_dir() as folder:
             with translate_disk_full("the build"):
                 for name in ("upper", "work", "merged"):
@@ -113,7 +113,7 @@ class StepOverlays:
 
     @asynccontextmanager
     async def writable_view(self, below: Path) -> AsyncIterator[Path]:
-        """A folder that shows another one and can be written, with no effect on that."""
+        """Provide a writable view of `below` whose changes are discarded."""
         async with self.temp_dir() as folder:
             for name in ("upper", "work", "merged"):
                 (folder / name).mkdir(mode=0o755)
@@ -129,13 +129,13 @@ class StepOverlays:
 
 
 async def _remove_work_dir(folder: Path) -> None:
-    """Most hold a few files at their end. Starting a process for them would take as long as the rest of a build from the cache."""
+    """Remove a directory, inline if it is small. Starting a process for that would double the time of a fully cached build."""
     if not _try_remove_inline(folder):
         await remove_tree(folder)
 
 
 def _try_remove_inline(top: Path) -> bool:
-    """False where there is more than the event loop has time for, or something is mounted in it."""
+    """Remove a small tree. Return False if it is too large to remove on the event loop, or contains a mount."""
     folders, files, size = [str(top)], list[str](), 0
     try:
         device = top.lstat().st_dev

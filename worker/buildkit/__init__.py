@@ -1,10 +1,11 @@
-"""BuildKit's frontend: the protocol by which `docker build` with the buildx plugin talks to an engine, over the one builder.
+"""Serves the BuildKit protocol, which `docker build` uses with the buildx plugin, on top of the node's builder.
 
-A client opens two connections that leave HTTP/1.1 for HTTP/2: POST /grpc, on which it calls us (control, frontend), and POST /session,
-on which we call it (files, accounts, secrets). Nothing here is loaded before the first client comes.
+A client opens two connections and upgrades them from HTTP/1.1 to HTTP/2. On POST /grpc it calls the daemon (the Control and
+LLBBridge services). On POST /session the daemon calls the client for files, credentials and secrets. The modules here are
+imported only when the first client connects.
 """
 
 SESSION_HEADER, SHARED_KEY_HEADER = (
     "X-Docker-Expose-Session-Uuid",
     "X-Docker-Expose-Session-Sharedkey",
-)  # headers of a session
+)

@@ -1,6 +1,6 @@
-"""What a client wants, as BuildKit's clients write it: attributes of the Dockerfile frontend, caches to read. Pure.
+"""Translates Dockerfile frontend attributes and cache imports into build options. Does no I/O.
 
-What is not known here is refused: a build that silently left something out would be another build.
+Unknown options are rejected, because silently ignoring one would produce a different build.
 """
 
 from __future__ import annotations
@@ -16,29 +16,32 @@ from worker.build.base import BuildRequest
 from worker.build.dockerfile.parse import check_syntax_directive, is_builtin_frontend
 from worker.buildkit.messages import Typed
 
-FRONTENDS = ("dockerfile.v0", "gateway.v0")  # the second one names its program in the attribute "source"
+FRONTENDS = ("dockerfile.v0", "gateway.v0")  # gateway.v0 names its frontend image in the "source" attribute
 _SUPPORTED_CAPS = frozenset({"moby.buildkit.frontend.contexts", "moby.buildkit.frontend.gitquerystring"})
-_IGNORED_ARGS = {  # every image is a cache and has one platform; only building is checked; records and attestations are not kept here
+# no effect: every image is a cache and has one platform; checks, records and attestations do not apply
+_IGNORED_ARGS = {
     *("BUILDKIT_INLINE_CACHE", "BUILDKIT_DOCKERFILE_CHECK", "BUILDKIT_MULTI_PLATFORM", "BUILDKIT_BUILD_NAME"),
     *("BUILDKIT_HISTORY_PROVENANCE_V1", "BUILDKIT_SBOM_SCAN_CONTEXT", "BUILDKIT_SBOM_SCAN_STAGE"),
 }
-_KEEP_GIT_ARG = "BUILDKIT_CONTEXT_KEEP_GIT_DIR"  # a folder is taken as it is
+_KEEP_GIT_ARG = "BUILDKIT_CONTEXT_KEEP_GIT_DIR"  # irrelevant for a local directory
+# their values grant access to the client's session and files
 SENSITIVE_ATTR_PREFIXES = (
     "local-sessionid:",
     "sharedkey:localdir:",
-)  # who knows their values could use the client's session and its files
+)
+# client metadata for records that are not kept here
 _IGNORED_PREFIXES = (
     *SENSITIVE_ATTR_PREFIXES,
     "vcs:",
     "input-metadata:",
-)  # tell of the client's side, for records that are not kept here
+)
 
 
 class FrontendOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """`request` lacks the Dockerfile's text. `context`: an address, or empty for the client's directory `context_name`.
+    """The parsed attributes. `request` does not yet have the Dockerfile's text.
 
-    `dockerfile_from`: the client's directory that has the Dockerfile; empty where it lies in the context. `contexts`: further ones by
-    name, as the client wrote them.
+    `context` is a URL, or empty for the client directory `context_name`. `dockerfile_from` is the client directory that holds the
+    Dockerfile, or empty if it is in the context. `contexts` are the named contexts as the client sent them.
     """
 
     request: BuildRequest
@@ -50,7 +53,7 @@ class FrontendOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_frontend_attrs(attrs: Mapping[str, str], imports: Iterable[Typed] = ()) -> FrontendOptions:
-    """The frontend's attributes and the caches to read. Raises InvalidArgument, Unsupported."""
+    """Parse the frontend attributes and cache imports. Raises InvalidArgument, Unsupported."""
     wishes = FrontendOptions(request=BuildRequest(dockerfile=""))
     for name, value in attrs.items():
         wishes = _apply_attribute(wishes, name, value)
@@ -98,7 +101,7 @@ _MAP_FIELDS = {"build-arg": "args", "label": "labels"}
 
 
 def _check_buildkit_arg(name: str, value: str) -> None:
-    """Build arguments that are meant for the frontend itself. Raises Unsupported for one that would change the build."""
+    """Check a BUILDKIT_* build argument. Raises Unsupported if it would change the build."""
     built_in = name == "BUILDKIT_SYNTAX" and is_builtin_frontend(value)
     if not (built_in or name in _IGNORED_ARGS or value.lower() in ("", "0", "false")):
         raise Unsupported(f"the build argument {name}={value} is not supported by this engine's builder")
@@ -109,9 +112,9 @@ def _with_map_entry(request: BuildRequest, field: str, key: str, value: str) -> 
 
 
 def _can_ignore(name: str, value: str) -> bool:
-    """Whether leaving the attribute aside is what it asks for."""
+    """Return whether the attribute can safely be ignored."""
     if name == "attest:provenance":
-        return "inline-only=true" in value  # only where the exporter can have it
+        return "inline-only=true" in value  # requested only if the exporter supports it
     if name in ("source", "cmdline"):
         check_syntax_directive(value)
         return True
@@ -130,7 +133,7 @@ def _can_ignore(name: str, value: str) -> bool:
 
 
 def _parse_no_cache(value: str) -> dict[str, object]:
-    """Empty: all stages; else a list of them."""
+    """Parse a list of stages. An empty value means all stages."""
     return {"no_cache_filter": tuple(value.split(","))} if value else {"no_cache": True}
 
 
@@ -151,7 +154,7 @@ def _parse_network(value: str) -> dict[str, object]:
 
 
 def _parse_hosts(value: str) -> dict[str, object]:
-    """ "name=1.2.3.4,other=::1" """
+    """Parse "name=1.2.3.4,other=::1"."""
     pairs = [entry.partition("=") for entry in value.split(",") if entry]
     return {"extra_hosts": tuple(f"{name}:{address.strip('[]')}" for name, _, address in pairs)}
 
@@ -201,7 +204,7 @@ def _cache_refs(entries: Iterable[Typed]) -> tuple[str, ...]:
 
 
 def _parse_ulimits(value: str) -> list[Ulimit]:
-    """ "nofile=1024:2048,nproc=100" """
+    """Parse "nofile=1024:2048,nproc=100"."""
     limits = []
     for entry in value.split(","):
         name, _, numbers = entry.partition("=")

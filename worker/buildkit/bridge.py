@@ -1,4 +1,4 @@
-"""BuildKit's service LLBBridge: what a client's frontend (buildx) calls while its build runs, over the one builder."""
+"""Implements BuildKit's LLBBridge service, which a client-side frontend (buildx) calls during its build."""
 
 from __future__ import annotations
 
@@ -48,8 +48,8 @@ from worker.buildkit.sources import SourceFetcher
 from worker.buildkit.trees import read_file, stat_file
 
 _SERVICE_PATH = "/moby.buildkit.v1.frontend.LLBBridge/"
-_BUILD_ID_HEADER = "buildkit-controlapi-buildid"  # the header that names the build
-# What clients ask for before they build; without "return" and "returnmap" they do not begin.
+_BUILD_ID_HEADER = "buildkit-controlapi-buildid"  # identifies the build
+# Capabilities that clients check before building. They refuse to start without "return" and "returnmap".
 _FRONTEND_CAPS = (
     "solve.base",
     "solve.inlinereturn",
@@ -80,7 +80,7 @@ class LLBBridgeService:
         self._builder = builder
         self._jobs = jobs
         self._sessions = sessions
-        self._pong = encode(_ping_response(worker))  # once: it is long, and a build asks for it three times
+        self._pong = encode(_ping_response(worker))  # encoded once: it is large, and each build requests it three times
 
     def methods(self) -> dict[str, GrpcMethod]:
         return {
@@ -96,7 +96,7 @@ class LLBBridgeService:
         return self._pong
 
     async def _evaluate(self, _: Headers, __: Empty) -> Empty:
-        """What is solved is built already."""
+        """Do nothing, since Solve has already built the result."""
         return Empty()
 
     async def _solve(self, headers: Headers, request: BridgeSolveRequest) -> BridgeSolveResponse:
@@ -108,7 +108,7 @@ class LLBBridgeService:
         return BridgeSolveResponse(result=Result(ref=Ref(id=image, definition=image_definition(image))))
 
     async def _fetch(self, job: BuildJob, definition: Definition) -> str:
-        """Files that the client wants to look into before it builds. They stay until the job has ended."""
+        """Fetch files that the client inspects before building, and return their ref. They are kept until the job ends."""
         place = parse_definition(definition)
         if place.address.startswith(IMAGE_SCHEME):
             raise Unsupported(LLB_UNSUPPORTED)
@@ -135,7 +135,7 @@ class LLBBridgeService:
         return found
 
     async def _return(self, headers: Headers, request: ReturnRequest) -> Empty:
-        """The client's frontend has ended: with what it built, with nothing, or with an error."""
+        """Handle the end of the client's frontend, which returns an image, nothing or an error."""
         job = await self._get_job(headers)
         if job.frontend_result.done():
             return Empty()
@@ -154,7 +154,7 @@ class LLBBridgeService:
         return await self._jobs.get_running(headers.get(_BUILD_ID_HEADER, ""))
 
     async def build(self, job: BuildJob, frontend: str, attrs: Mapping[str, str], imports: Iterable[Typed]) -> str:
-        """Build what the attributes ask for and return the image's id. Raises ShoalError."""
+        """Run the build that the attributes describe and return the image id. Raises ShoalError."""
         if frontend not in FRONTENDS:
             raise Unsupported(f"the frontend {frontend!r} is not supported: this engine's builder reads Dockerfiles")
         job.attrs = dict(attrs)
@@ -172,7 +172,7 @@ class LLBBridgeService:
         return image
 
     async def _open_sources(self, job: BuildJob, folder: Path, stack: AsyncExitStack) -> SourceFetcher:
-        """What they fetch goes into `folder`; they can be used until `stack` is closed."""
+        """Return a fetcher that downloads into `folder` and is valid until `stack` closes."""
         session = await self._sessions.get(job.request.session)
         helpers = await stack.enter_async_context(self._builder.helper_pool())
 
@@ -191,6 +191,6 @@ def _ping_response(worker: Worker) -> Pong:
 
 
 def _with_location(error: ShoalError, board: StatusBuffer) -> Exception:
-    """The error with its place in the Dockerfile, where it has one."""
+    """Attach the Dockerfile location to the error, if it is known."""
     line = parse_error_line(error) or (board.failed_step.line if board.failed_step else 0)
     return DockerfileStatusError(error, board.source, line) if board.source and line else error

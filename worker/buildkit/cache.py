@@ -1,4 +1,4 @@
-"""The build cache by BuildKit's protocol: `docker buildx du`, `docker builder prune` of a client that has buildx."""
+"""Exposes the build cache through the BuildKit protocol, for `docker buildx du` and `docker builder prune`."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class CacheService:
         return DiskUsageResponse(record=tuple(_usage_record(row) for row in chosen))
 
     async def _prune(self, _: Headers, request: PruneRequest) -> AsyncIterator[UsageRecord]:
-        """Tells each record that went; one whose layer an image keeps gave no space back."""
+        """Yield each removed record. Its size is 0 if an image still uses the layer."""
         filters = parse_cache_filters(request.filter, unused_for=request.keep_duration)
         rows = {row.id: row for row in self._cache.list_records()}
         keep = max(request.reserved_space, request.max_used_space)
@@ -41,7 +41,7 @@ class CacheService:
 
 
 def parse_cache_filters(texts: Sequence[str], unused_for: int = 0) -> Filters:
-    """BuildKit's filters ("id~=abc,inuse") as the engine's; `unused_for` in nanoseconds. Raises InvalidArgument."""
+    """Convert BuildKit filters ("id~=abc,inuse") to engine filters. `unused_for` is in nanoseconds. Raises InvalidArgument."""
     found: dict[str, list[str]] = {}
     for text in (part for whole in texts for part in whole.split(",") if part):
         name, sign, value = _split_filter(text)

@@ -1,4 +1,4 @@
-"""BuildKit's service Control: beginning builds and following them, the worker's description, the cache."""
+"""Implements BuildKit's Control service: starts builds, streams their status and describes the worker."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ Headers = Mapping[str, str]
 
 
 def describe_worker(name: str) -> Worker:
-    """This node as BuildKit's one worker."""
+    """Describe this node as the only BuildKit worker."""
     machine = platform.machine()
     return Worker(
         id=name,
@@ -67,21 +67,21 @@ class ControlService:
         return ListWorkersResponse(record=(self._worker,))
 
     async def _solve(self, headers: Headers, request: SolveRequest) -> SolveResponse:
-        """Waits for the client's own frontend, or for ours where the client asks for it here; then hands the result out."""
+        """Run the requested frontend, or wait for the client's own, then export the result."""
         async with self._jobs.start_job(request, headers.get("traceparent", "")) as job:
             if request.definition is not None and request.definition.operations:
                 raise Unsupported(LLB_UNSUPPORTED)
             check_cache_exports(request.cache.exports)
             if request.frontend:
                 image = await self._bridge.build(job, request.frontend, request.frontend_attrs, request.cache.imports)
-            else:  # an empty definition stands for nothing
+            else:  # an empty definition has no result
                 image = await job.frontend_result if request.definition is None else ""
             job.exporter_response = await self._outputs.export_result(job, image)
             return SolveResponse(exporter_response=job.exporter_response)
 
     async def _status(self, _: Headers, request: StatusRequest) -> AsyncIterator[StatusResponse]:
         job = await self._jobs.wait_for_job(request.ref)
-        if job.ended_at and job.progress.is_drained:  # somebody asks again
+        if job.ended_at and job.progress.is_drained:  # a repeated request gets a replay
             yield job.progress.replay()
         async for response in job.progress.follow():
             yield response

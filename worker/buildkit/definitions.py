@@ -1,6 +1,6 @@
-"""LLB that clients send and get: how it names images and files that are elsewhere. Pure.
+"""Encodes and decodes the LLB definitions that refer to images and remote files. Does no I/O.
 
-Of all that LLB can say, the builder knows what buildx makes of an address: a repository, a download, and what lies in one of these.
+Only the subset of LLB that buildx generates for a URL is supported: a git repository, a download, or a path inside one.
 """
 
 from __future__ import annotations
@@ -22,25 +22,27 @@ IMAGE_SCHEME = "docker-image://"
 _GIT_SCHEME = "git://"
 _HTTP_SCHEMES = ("http://", "https://")
 _INPUT_PREFIX = "input:"
-_MAX_COPY_DEPTH = 4  # copies of copies
-# Say how to fetch, not what: the session's secrets and agent have these names, and times do not count.
+_MAX_COPY_DEPTH = 4  # nested copy operations
+# These affect how to fetch, not what: the session's secrets and agent use the default names, and times are irrelevant.
 _IGNORED_ATTRS = frozenset(
     ("authheadersecret", "authtokensecret", "knownsshhosts", "mountsshsock", "advice", "mtime", "uid", "gid", "perm")
 )
 
 
 class RemoteSource(msgspec.Struct, frozen=True):
-    """`address`: an image's, a repository's (with reference and folder), or that of a download, which is an archive to unpack, or else
-    the one file `name`."""
+    """An image, a git repository (with ref and subdirectory) or a download.
+
+    A download is the single file `name` or, if `name` is empty, an archive to unpack.
+    """
 
     address: str
     name: str = ""
 
 
 def image_definition(image: str) -> Definition:
-    """LLB that names an image: as a source, and the operation that means the whole of it.
+    """Return LLB that refers to an image: a source operation and a terminal operation.
 
-    Clients hand the result of one build to the next as such a definition.
+    Clients use such a definition to pass the result of one build to the next.
     """
     source = encode(Operation(source=Source(identifier=f"{IMAGE_SCHEME}{image}")))
     whole = encode(Operation(inputs=(Input(digest=_digest(source)),)))
@@ -52,7 +54,7 @@ def _digest(operation: bytes) -> str:
 
 
 def parse_definition(definition: Definition) -> RemoteSource:
-    """The way back. Raises Unsupported for all other definitions."""
+    """Return the source that a definition refers to. Raises Unsupported for any other LLB."""
     known = {_digest(raw): decode(raw, Operation) for raw in definition.operations}
     one = decode(definition.operations[-1], Operation) if definition.operations else Operation()
     copies: list[Copy] = []
@@ -70,7 +72,7 @@ def parse_definition(definition: Definition) -> RemoteSource:
 
 
 def _single_copy(operation: FileOperation) -> Copy:
-    """The one that the operation is, to the top of an empty folder."""
+    """Return the operation's only action, which must be a copy to the root of an empty directory."""
     match operation.actions:
         case [FileAction(input=-1, copy=Copy(include=(), exclude=()) as copy)] if not copy.dest.strip("/"):
             return copy
@@ -94,7 +96,7 @@ def _parse_source(source: Source) -> RemoteSource:
 
 
 def _git_url(identifier: str, attrs: dict[str, str]) -> str:
-    """Its address as `docker build` takes it; what is in that is taken out of `attrs`. Raises Unsupported."""
+    """Return the git URL in `docker build` syntax, removing the attributes it covers from `attrs`. Raises Unsupported."""
     url, _, part = identifier.partition("#")
     query = {word: attrs.pop(name) for name, word in _GIT_QUERY_PARAMS.items() if name in attrs}
     if attrs.pop("skipsubmodules", "") == "true":
@@ -109,7 +111,7 @@ _GIT_QUERY_PARAMS = {"checksum": "checksum", "keepgitdir": "keep-git-dir"}
 
 
 def _apply_copy(place: RemoteSource, copy: Copy) -> RemoteSource:
-    """What is left of it in the copy. Raises Unsupported."""
+    """Narrow the source to the part that the copy selects. Raises Unsupported."""
     path = posixpath.normpath(f"/{copy.src}").strip("/")
     if place.name:
         if copy.unpack and path == place.name:
@@ -124,7 +126,7 @@ def _apply_copy(place: RemoteSource, copy: Copy) -> RemoteSource:
 
 
 def resolve_inputs(attrs: Mapping[str, str], inputs: Mapping[str, Definition]) -> dict[str, str]:
-    """The attributes with addresses in the place of contexts that are inputs. Raises Unsupported, InvalidArgument."""
+    """Return the attributes with references to inputs replaced by addresses. Raises Unsupported, InvalidArgument."""
     places = {name: parse_definition(definition) for name, definition in inputs.items()}
     found = dict(attrs)
     for name, value in attrs.items():

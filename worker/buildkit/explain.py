@@ -1,4 +1,4 @@
-"""Errors as BuildKit's clients read them: gRPC statuses whose details show the Dockerfile's lines that they are about."""
+"""Converts errors to gRPC statuses for BuildKit clients, with the relevant Dockerfile lines in the details."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _LINE_PATTERN = re.compile(r"parse error on line (\d+)")
 
 
 class DockerfileStatusError(GrpcStatusError):
-    """An error of a build, with the excerpt of the Dockerfile that clients show below it."""
+    """A build error with a Dockerfile location, which clients display as an excerpt."""
 
     def __init__(self, error: ShoalError, source: SourceInfo, line: int) -> None:
         place = {"line": line}
@@ -27,11 +27,11 @@ class DockerfileStatusError(GrpcStatusError):
 
 
 def to_grpc_error(error: ShoalError) -> GrpcStatusError:
-    """Clients show the sentence alone for the code Unknown, and the code's name before it for all others."""
+    """Convert to status Unknown, the only code for which clients do not prefix the message with the code's name."""
     return GrpcStatusError(UNKNOWN, error.message)
 
 
 def parse_error_line(error: ShoalError) -> int:
-    """The line that a parser's sentence names; 0 without."""
+    """Return the line number in a parse error's message, or 0."""
     found = _LINE_PATTERN.search(error.message)
     return int(found[1]) if found else 0

@@ -1,4 +1,4 @@
-"""Where a client wants its build's result, as BuildKit's clients write it: exporters, caches to write. Pure."""
+"""Parses the exporters and cache exports of a BuildKit request. Does no I/O."""
 
 from __future__ import annotations
 
@@ -13,21 +13,22 @@ _EXPORTER_TYPES = ("moby", "tar", "local")
 
 
 class Export(msgspec.Struct, frozen=True, kw_only=True):
-    """`kind`: moby (this node's images), tar or local (the client gets the files)."""
+    """One requested output. `kind` is moby (an image on this node), or tar or local (files sent to the client)."""
 
     kind: str
     tags: tuple[str, ...] = ()
 
 
 def parse_exporters(wanted: Sequence[Typed]) -> tuple[Export, ...]:
-    """Raises Unsupported for a kind that is not known."""
+    """Parse the exporters. Raises Unsupported for an unknown type."""
     return tuple(_parse_exporter(one) for one in wanted)
 
 
 def _parse_exporter(wanted: Typed) -> Export:
-    """Only the names count: clients add attributes for the exporters of other engines, which Docker's own passes over, too.
+    """Parse one exporter, using only its "name" attribute.
 
-    With `push` the client itself pushes an image of this node.
+    Clients add attributes for other engines' exporters, which Docker also ignores. With `push`, the client itself requests the
+    push.
     """
     if wanted.type not in _EXPORTER_TYPES:
         raise Unsupported(
@@ -37,7 +38,7 @@ def _parse_exporter(wanted: Typed) -> Export:
 
 
 def check_cache_exports(entries: Iterable[Typed]) -> None:
-    """Inline is always there: every image's layers are a cache for later builds. Raises Unsupported for others."""
+    """Accept only inline cache exports, which are implicit because every image serves as a cache. Raises Unsupported."""
     for entry in entries:
         if entry.type != "inline":
             raise Unsupported(

@@ -1,7 +1,7 @@
-"""Files that a client sends (FileSync/DiffCopy): the receiving side of fsutil's protocol, into a mirror (worker/build/mirrors.py).
+"""Receives a client's files into a mirror (worker/build/mirrors.py) with fsutil's protocol (FileSync/DiffCopy).
 
-The client describes each file in the order of a walk, then sends the contents that are asked for by their place in it.
-Descriptions pass through here as they came: the mirror reads only those that it does not know, in a process of its own.
+The client describes each file in walk order, then sends the contents that are requested by index. Descriptions are passed on
+undecoded: the mirror parses only those it has not seen, in a helper process.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from worker.buildkit.protobuf import decode
 from worker.buildkit.session_messages import DATA, FAILURE, FINISH, REQUEST, STAT, Packet
 
 _METHOD_PATH = "/moby.filesync.v1.FileSync/DiffCopy"
-_STAT_FIELD_TAG = b"\x12"  # how a packet begins that has nothing before its `stat`
-_REQUEST_BATCH_SIZE = 500  # requests that are encoded before others have their turn
-_SMALL_LISTING_SIZE, _SMALL_FILE_SIZE = 512, 16 << 10  # bytes of a listing, and of a file
+_STAT_FIELD_TAG = b"\x12"  # first byte of a packet whose first field is `stat`
+_REQUEST_BATCH_SIZE = 500  # requests encoded before yielding to the event loop
+_SMALL_LISTING_SIZE, _SMALL_FILE_SIZE = 512, 16 << 10  # bytes
 _INCOMPLETE = "the client ended the transfer of its files before they were complete"
 BytesCallback = Callable[[int], None]
 PacketStream = MessageStream[Packet, Packet]
@@ -42,18 +42,18 @@ async def sync_directory(
     exclude: Sequence[str] = (),
     advance: BytesCallback = lambda _: None,
 ) -> BuildContext:
-    """Make `folder` a mirror of the client's directory `name`. `only`: just these paths; `exclude`: lines of a .dockerignore.
+    """Mirror the client's directory `name` into `folder`. `only` restricts the paths, and `exclude` holds .dockerignore lines.
 
-    `advance` hears of each piece's bytes. Raises CallFailed, StreamLost, InvalidArgument, TooLarge, NoSpace.
+    `advance` is called with the number of bytes as they arrive. Raises CallFailed, StreamLost, InvalidArgument, TooLarge,
+    NoSpace.
     """
     metadata = [("dir-name", name), *_list_metadata("followpaths", only), *_list_metadata("exclude-patterns", exclude)]
     async with caller.open(_METHOD_PATH, Packet, metadata) as pipe:
         listing = await _receive_listing(pipe)
 
         async def request_and_update(numbers: Sequence[int]) -> BuildContext:
-            asking = asyncio.create_task(
-                _request_contents(pipe, numbers)
-            )  # a client takes requests only as fast as it is read
+            # the client accepts requests only while we read
+            asking = asyncio.create_task(_request_contents(pipe, numbers))
             try:
                 return await update_mirror(
                     helpers, folder, "buildkit", _encode_transfer(pipe, listing, numbers, advance)
@@ -63,7 +63,7 @@ async def sync_directory(
                 await asyncio.wait([asking])
 
         try:
-            # Most folders have no .dockerignore: no process has to be asked to put nothing into an empty folder.
+            # Most contexts have no .dockerignore, and mirroring nothing into an empty directory needs no helper.
             context = (
                 await request_and_update(_prefetch_indexes(listing))
                 if listing or os.listdir(folder)
@@ -88,9 +88,10 @@ async def _receive_listing(pipe: PacketStream) -> bytes:
 
 
 def _prefetch_indexes(listing: bytes) -> Sequence[int]:
-    """Where there are a few small files and nothing else, as a Dockerfile's are, a mirror wants them each time and need not be asked.
+    """Return all file indexes if the listing has only a few small files, such as a Dockerfile, and otherwise none.
 
-    All or none: a client sends each file only once.
+    The mirror always needs such files, so this saves a round trip to it. It is all or none because a client sends each file only
+    once.
     """
     described = (
         [decode(packet, Packet).stat for packet in decode_records(listing)]
@@ -104,7 +105,7 @@ def _prefetch_indexes(listing: bytes) -> Sequence[int]:
 
 
 async def _request_contents(pipe: PacketStream, numbers: Sequence[int]) -> None:
-    with suppress(StreamLost, ConnectionError):  # who waits for the answers hears of it, too
+    with suppress(StreamLost, ConnectionError):  # the reader of the responses gets the same error
         for start in range(0, len(numbers), _REQUEST_BATCH_SIZE):
             await pipe.send(
                 *(Packet(type=REQUEST, id=number) for number in numbers[start : start + _REQUEST_BATCH_SIZE])
@@ -126,7 +127,7 @@ async def _encode_transfer(
 
 
 async def _finish(pipe: PacketStream) -> None:
-    """All is here, so the client's answer, the same word, is not waited for."""
+    """End the transfer without waiting for the client to echo FINISH, since all data has arrived."""
     await pipe.send(Packet(type=FINISH))
     await pipe.end()
     pipe.stream.detach()
@@ -141,7 +142,7 @@ def _expect_type(packet: Packet, kind: int) -> Packet:
 
 
 def _list_metadata(name: str, values: Sequence[str]) -> list[tuple[str, str]]:
-    """A list as metadata; values that are not ASCII are quoted, all of them, which a further key says."""
+    """Encode a list as gRPC metadata. If any value is not ASCII, all are percent-encoded and an extra key signals that."""
     if all(value.isascii() for value in values):
         return [(name, value) for value in values]
     return [*((name, quote_plus(value)) for value in values), (f"{name}-encoded", "1")]

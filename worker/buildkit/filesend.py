@@ -1,4 +1,4 @@
-"""Files that go to a client (`--output type=local`): the sending side of fsutil's protocol."""
+"""Sends files to a client for `--output type=local`, using fsutil's protocol."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ from worker.buildkit.session_messages import DATA, FAILURE, FINISH, REQUEST, STA
 
 FILE_SEND_PATH = "/moby.filesync.v1.FileSend/DiffCopy"
 _CHUNK_SIZE = 1 << 17
-_STAT_BATCH_SIZE = 500  # files that are looked at in one go
+_STAT_BATCH_SIZE = 500  # files to stat per thread call
+# sockets cannot be sent
 _GO_FILE_TYPES = {
     modes.S_IFDIR: 1 << 31,
     modes.S_IFLNK: 1 << 27,
@@ -22,12 +23,12 @@ _GO_FILE_TYPES = {
     modes.S_IFIFO: 1 << 25,
     modes.S_IFCHR: 1 << 26 | 1 << 21,
     modes.S_IFREG: 0,
-}  # sockets are left out: they are no files that could be sent
+}
 _GO_SPECIAL_BITS = ((modes.S_ISUID, 1 << 23), (modes.S_ISGID, 1 << 22), (modes.S_ISVTX, 1 << 20))
 
 
 async def send_directory(caller: GrpcClient, folder: Path) -> None:
-    """Send all that is below `folder`. Raises CallFailed, StreamLost, OSError."""
+    """Send everything under `folder`. Raises CallFailed, StreamLost, OSError."""
     async with caller.open(FILE_SEND_PATH, Packet) as pipe:
         sender = _Sender(pipe, folder)
         async with asyncio.TaskGroup() as group:
@@ -41,10 +42,10 @@ class _Sender:
     def __init__(self, pipe: MessageStream[Packet, Packet], folder: Path) -> None:
         self._pipe = pipe
         self._directory = folder
-        self._paths: list[str] = []  # by number, as they were described
+        self._paths: list[str] = []  # in listing order
 
     async def send_listing(self) -> None:
-        """Tell of each file, in the order of a walk."""
+        """Send each file's metadata in walk order."""
         stats = _walk(self._directory)
         while batch := await asyncio.to_thread(lambda: list(islice(stats, _STAT_BATCH_SIZE))):
             for stat in batch:
@@ -53,7 +54,7 @@ class _Sender:
         await self._pipe.send(Packet(type=STAT))
 
     async def serve(self) -> None:
-        """Send what the client asks for, until it has all."""
+        """Send the contents that the client requests, until it finishes."""
         while packets := await self._pipe.receive():
             for packet in packets:
                 if packet.type == REQUEST:
@@ -72,7 +73,7 @@ class _Sender:
 
 
 def _walk(folder: Path) -> Iterator[Stat]:
-    """Folders before what is in them; a second name of a file is a hard link to the first."""
+    """Yield parents before their children. Later names of a file are reported as hard links to the first."""
     seen: dict[tuple[int, int], str] = {}
     pending = [iter(_sorted_entries(folder))]
     while pending:
@@ -102,7 +103,7 @@ def _describe_file(path: str, name: str, found: os.stat_result, seen: dict[tuple
 
 
 def to_fsutil_stat(found: os.stat_result, name: str, link: str = "") -> Stat:
-    """As Go has it."""
+    """Convert to an fsutil Stat, with Go's mode bits."""
     special = sum(flag for bit, flag in _GO_SPECIAL_BITS if found.st_mode & bit)
     return Stat(
         path=name,

@@ -1,7 +1,7 @@
-"""HTTP/2's frames on their way to h2, with runs of small ones joined. Pure.
+"""Coalesces runs of small HTTP/2 DATA frames before they reach h2. Does no I/O.
 
-gRPC gives each message a DATA frame of its own, and a client has one to three messages for each file of a context. h2 takes many times as
-long for a small frame as this module does. Where DATA frames begin and end means nothing to their reader, nor to flow control.
+gRPC sends each message in its own DATA frame, and a client sends one to three messages per context file. h2 takes many times
+longer per small frame than this module. DATA frame boundaries matter neither to the reader nor to flow control.
 """
 
 from __future__ import annotations
@@ -9,20 +9,20 @@ from __future__ import annotations
 import struct
 
 _PREFACE_SIZE = 24  # bytes that a client sends before its first frame
-_FRAME_HEADER = struct.Struct(">IBI")  # length << 8 | type, flags, stream
+_FRAME_HEADER = struct.Struct(">IBI")  # length << 8 | type, flags, stream id
 _DATA = 0
-_MAX_FRAME_SIZE = 1 << 14  # bytes that every peer takes in a frame
+_MAX_FRAME_SIZE = 1 << 14  # the frame size that every peer must accept
 
 
 class FrameCoalescer:
-    """Of one connection, in one direction."""
+    """Coalesces the frames of one direction of a connection."""
 
     def __init__(self, *, at_server: bool) -> None:
-        self._passthrough = _PREFACE_SIZE if at_server else 0  # bytes to come that are not looked into
-        self._partial = b""  # a small frame's beginning
+        self._passthrough = _PREFACE_SIZE if at_server else 0  # upcoming bytes to pass through unparsed
+        self._partial = b""  # the start of an incomplete frame
 
     def coalesce(self, arrived: bytes) -> bytes:
-        """What means the same as the bytes that have arrived, as far as it can be told yet."""
+        """Return an equivalent byte stream for the data received so far, buffering an incomplete frame."""
         data, at = self._partial + arrived, self._passthrough
         out = [data[:at]]
         while at + _FRAME_HEADER.size <= len(data):
@@ -41,7 +41,7 @@ class FrameCoalescer:
 
 
 def _merge_data_frames(data: bytes, at: int) -> tuple[bytes, int]:
-    """One frame for the plain DATA frames of one stream that begin at `at`, and where they end."""
+    """Merge one stream's consecutive DATA frames without flags, starting at `at`. Return the frame and the end offset."""
     stream = _FRAME_HEADER.unpack_from(data, at)[2]
     parts, size, available = [], 0, len(data) - _FRAME_HEADER.size
     while at <= available:

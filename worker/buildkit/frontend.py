@@ -1,4 +1,4 @@
-"""BuildKit's frontend as a whole: what the API's two endpoints hand their connections to. Made by the first client that comes."""
+"""Assembles the BuildKit services and serves the connections of the two API endpoints. Created for the first client."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from worker.buildkit.session_messages import Bytes
 
 
 class BuildKitFrontend:
-    """`name`: this node's, by which clients know its worker."""
+    """The entry point for BuildKit clients. `name` is the node name, which clients see as the worker id."""
 
     def __init__(self, builder: Builder, cache: BuildCache, name: str) -> None:
         self._sessions = BuildSessions()
@@ -34,7 +34,7 @@ class BuildKitFrontend:
         self._methods = GrpcServer(methods, to_grpc_error)
 
     async def serve_control(self, wire: ByteTransport, others: StreamHandler) -> bool:
-        """Serve a client's calls until it is gone; `others` answers what is no call of BuildKit. Whether there was any call."""
+        """Serve a connection until it closes, passing non-gRPC requests to `others`. Return whether there was any gRPC call."""
         called = False
 
         async def serve(stream: Http2Stream) -> None:
@@ -46,15 +46,15 @@ class BuildKitFrontend:
         return called
 
     async def _serve_tunneled_session(self, headers: Mapping[str, str], pipe: MessageStream[Bytes, Bytes]) -> None:
-        """The same as `session`, from clients that have no connection but this one."""
+        """Serve a session tunneled through a gRPC call, for clients that have only this connection."""
         if not (id := headers.get(SESSION_HEADER.lower(), "")):
             raise InvalidArgument(f"the header {SESSION_HEADER} is missing: it names the session")
         await self.serve_session(id, GrpcTunnel(pipe), headers.get(SHARED_KEY_HEADER.lower(), ""))
 
     async def get_session(self, id: str) -> BuildSession:
-        """One that is open, or comes in a moment. Raises Unavailable."""
+        """Return the session, waiting briefly for it to connect. Raises Unavailable."""
         return await self._sessions.get(id)
 
     async def serve_session(self, id: str, wire: ByteTransport, shared_key: str = "") -> None:
-        """Keep a client's session until it is gone."""
+        """Serve a client's session until it disconnects."""
         await self._sessions.serve(id, wire, shared_key)

@@ -1,6 +1,6 @@
-"""gRPC over HTTP/2 streams: messages with their length before them, and a status at the end.
+"""Implements gRPC over HTTP/2 streams: length-prefixed messages followed by a status.
 
-`Methods` serves calls (a handler answers with one message, or is an asynchronous generator of many); `Caller` makes them.
+`GrpcServer` dispatches incoming calls, and `GrpcClient` makes outgoing ones.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ Q = TypeVar("Q", bound=Message)
 A = TypeVar("A", bound=Message)
 OK, UNKNOWN, NOT_FOUND, UNIMPLEMENTED, INTERNAL = 0, 2, 5, 12, 13
 _MAX_MESSAGE_SIZE = 16 << 20
-_MESSAGE_PREFIX = struct.Struct(">?I")  # of a message: whether it is compressed, its length
+_MESSAGE_PREFIX = struct.Struct(">?I")  # compressed flag, message length
 _CONTENT_TYPE = ("content-type", "application/grpc")
 
 log = structlog.get_logger()
 
 
 class CallFailed(Exception):
-    """The other side answered with a status that is not OK."""
+    """The peer responded with a status other than OK."""
 
     def __init__(self, code: int, message: str) -> None:
         super().__init__(message)
@@ -41,7 +41,7 @@ class CallFailed(Exception):
 
 
 class GrpcStatusError(Exception):
-    """What a handler answers with instead: a gRPC status. `details` is an encoded google.rpc.Status."""
+    """Raised by a handler to respond with a gRPC status. `details` is an encoded google.rpc.Status."""
 
     def __init__(self, code: int, message: str, details: bytes = b"") -> None:
         super().__init__(message)
@@ -49,7 +49,7 @@ class GrpcStatusError(Exception):
 
 
 class MessageStream(Generic[Q, A]):
-    """Typed messages over one stream: Q out, A in."""
+    """Sends messages of type Q and receives messages of type A over one HTTP/2 stream."""
 
     def __init__(self, stream: Http2Stream, receives: type[A]) -> None:
         self.stream = stream
@@ -57,7 +57,7 @@ class MessageStream(Generic[Q, A]):
         self._buffer = bytearray()
 
     async def send(self, *messages: Q | bytes) -> None:
-        """Bytes are a message that is encoded already."""
+        """Send the messages. A bytes value is taken as already encoded."""
         encoded = [message if isinstance(message, bytes) else encode(message) for message in messages]
         await self.stream.send(b"".join(_MESSAGE_PREFIX.pack(False, len(data)) + data for data in encoded))
 
@@ -65,11 +65,11 @@ class MessageStream(Generic[Q, A]):
         await self.stream.end()
 
     async def receive(self) -> list[A]:
-        """All messages that have arrived, at least one; none at the end. Raises StreamLost, CallFailed."""
+        """Wait for messages and return all that have arrived, or [] at the end of the stream. Raises StreamLost, CallFailed."""
         return [decode(data, self._message_type) for data in await self.receive_encoded()]
 
     async def receive_encoded(self) -> list[bytes]:
-        """The same for who need not look into each."""
+        """Receive messages like `receive`, but without decoding them."""
         while not (whole := self._pop_messages()):
             data = await self.stream.read()
             if not data:
@@ -79,7 +79,7 @@ class MessageStream(Generic[Q, A]):
         return whole
 
     async def receive_one(self) -> A:
-        """The first message; what follows it is not expected."""
+        """Return the first message. No further messages are expected."""
         found = await self.receive()
         if not found:
             raise CallFailed(INTERNAL, "the call ended without an answer")
@@ -107,8 +107,10 @@ def _check_status(headers: Mapping[str, str]) -> None:
 
 @dataclass(frozen=True)
 class GrpcMethod:
-    """`handler(headers, request)`: a coroutine for one answer, an asynchronous generator for a stream of them. With `both_ways` it is a
-    coroutine that gets the Pipe itself."""
+    """A gRPC method. `handler(headers, request)` is a coroutine for a unary response, or an async generator for a stream.
+
+    With `both_ways` (bidirectional streaming), it is a coroutine that receives the MessageStream instead of a request.
+    """
 
     request: type[Any]
     handler: Callable[[Mapping[str, str], Any], Any]
@@ -120,7 +122,7 @@ def is_grpc_request(stream: Http2Stream) -> bool:
 
 
 class GrpcServer:
-    """Serves a table of methods by their paths; `explain` turns a ShoalError into a status."""
+    """Dispatches calls to methods by path. `explain` converts a ShoalError to a gRPC status."""
 
     def __init__(self, table: Mapping[str, GrpcMethod], explain: Callable[[ShoalError], GrpcStatusError]) -> None:
         self._methods = table
@@ -175,12 +177,12 @@ async def _send_trailers(stream: Http2Stream, code: int, message: str = "", deta
 
 
 def _percent_encode(text: str) -> str:
-    """As gRPC writes a status message: printable ASCII but "%" stays, the bytes of the rest become %XX."""
+    """Percent-encode a status message as gRPC requires: every byte except printable ASCII other than "%"."""
     return "".join(chr(b) if 0x20 <= b <= 0x7E and b != 0x25 else f"%{b:02X}" for b in text.encode())
 
 
 class GrpcClient:
-    """Makes calls over a link on which we are the client."""
+    """Makes gRPC calls over a connection on which the daemon is the HTTP/2 client."""
 
     def __init__(self, link: Http2Connection) -> None:
         self._connection = link
@@ -189,7 +191,7 @@ class GrpcClient:
     async def open(
         self, path: str, answer: type[A], metadata: Iterable[tuple[str, str]] = ()
     ) -> AsyncIterator[MessageStream[Any, A]]:
-        """A call whose messages go both ways. Leaving the block ends it."""
+        """Open a bidirectional streaming call, which ends when the block exits."""
         head = [(":method", "POST"), (":scheme", "http"), (":path", path), (":authority", "localhost")]
         stream = await self._connection.open_stream([*head, ("te", "trailers"), _CONTENT_TYPE, *metadata])
         try:
@@ -198,7 +200,7 @@ class GrpcClient:
             await stream.reset()
 
     async def call(self, path: str, request: Message, answer: type[A], metadata: Iterable[tuple[str, str]] = ()) -> A:
-        """One message there, one back. Raises CallFailed, StreamLost."""
+        """Make a unary call. Raises CallFailed, StreamLost."""
         async with self.open(path, answer, metadata) as pipe:
             await pipe.send(request)
             await pipe.end()

@@ -1,4 +1,4 @@
-"""The builds of clients of BuildKit, as `docker buildx history` shows them: those under way, and the last ones since the daemon's start."""
+"""Serves `docker buildx history`: running BuildKit builds, and the most recent ones since the daemon started."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class HistoryService:
         }
 
     async def _listen(self, _: Headers, request: HistoryRequest) -> AsyncIterator[HistoryEvent]:
-        """What there is, then each change. A slow client is told the latest state of a build, not every one."""
+        """Stream the current records, then each change. A slow client receives only the latest state of each build."""
         told: dict[BuildJob, int] = {
             job: COMPLETE for job in self._jobs.list_jobs() if request.active_only and job.ended_at
         }
@@ -117,14 +117,14 @@ def _history_record(job: BuildJob) -> HistoryRecord:
 
 
 def _redact_attrs(attrs: Mapping[str, str]) -> dict[str, str]:
-    """Others read them, too."""
+    """Remove session keys and mask credentials, because other users can read the history."""
     return {
         name: mask_credentials(value) for name, value in attrs.items() if not name.startswith(SENSITIVE_ATTR_PREFIXES)
     }
 
 
 def _trace(job: BuildJob) -> bytes:
-    """Of a build that has ended."""
+    """Return the trace of a finished build, encoding it on first use."""
     if not job.trace and job.ended_at:
         name, error = f"build {job.request.ref}", job.failure.message if job.failure else ""
         job.trace = encode_trace(job.parent, name, job.started_at, job.ended_at, error, job.progress.steps())

@@ -1,5 +1,7 @@
-"""The messages of BuildKit's history (control.proto), and of containerd's service Content (content.proto), by which clients read
-what a record refers to; names as there."""
+"""Defines the messages of BuildKit's build history (control.proto) and containerd's Content service (content.proto).
+
+Clients use the latter to read the blobs that a record refers to. Names follow the upstream definitions.
+"""
 
 from __future__ import annotations
 
@@ -67,7 +69,7 @@ class InfoResponse(Message, frozen=True, kw_only=True):
 
 
 class ReadRequest(Message, frozen=True, kw_only=True):
-    """`size` 0 is all that follows `offset`."""
+    """Requests a byte range. A `size` of 0 means everything after `offset`."""
 
     digest: Annotated[str, 1] = ""
     offset: Annotated[int, 2] = 0

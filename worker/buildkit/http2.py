@@ -1,7 +1,7 @@
-"""HTTP/2 over a connection that was taken over, as its server or as its client; h2 knows the frames, this module the bytes.
+"""Runs HTTP/2 over a hijacked connection, as server or client. h2 handles the framing, and this module the I/O.
 
-`Link.run()` reads until the peer is gone; requests that arrive are handed to `serve`, each as a task of the link. A stream's
-reader is told of the peer's going, and of a stream that the peer gave up, by StreamLost.
+`Http2Connection.run()` reads until the peer disconnects and passes each incoming request to `serve` in its own task. A stream's
+reader gets StreamLost if the peer disconnects or resets the stream.
 """
 
 from __future__ import annotations
@@ -34,25 +34,25 @@ Headers = list[tuple[str, str]]
 
 
 class StreamLost(Exception):
-    """The stream ended before its time: the peer gave it up, or is gone."""
+    """The stream ended early, because the peer reset it or disconnected."""
 
 
 class Http2Stream:
-    """One request with its answer. `headers` are the request's at the server, the answer's at the client (once they are there)."""
+    """One request and its response. `headers` are the request's on a server, and the response's (once received) on a client."""
 
     def __init__(self, link: Http2Connection, number: int, headers: Headers) -> None:
         self._connection = link
         self.stream_id = number
         self.headers: dict[str, str] = {}
         self._add_headers(headers)
-        self.headers_sent = False  # whether we have sent headers
+        self.headers_sent = False
         self._data = bytearray()
         self._changed = asyncio.Event()
         self._peer_ended = False
         self._lost_reason = ""
 
     async def read(self) -> bytes:
-        """Whatever has arrived; b"" at the end. Raises StreamLost."""
+        """Wait for data and return all that has arrived, or b"" at the end. Raises StreamLost."""
         while not self._data:
             if self._lost_reason:
                 raise StreamLost(self._lost_reason)
@@ -65,43 +65,43 @@ class Http2Stream:
         return data
 
     async def send(self, data: bytes) -> None:
-        """Waits while the peer takes no more. Raises StreamLost."""
+        """Send data, waiting for flow control. Raises StreamLost."""
         await self._connection.send_data(self, data)
 
     async def send_headers(self, headers: Iterable[tuple[str, str]], *, end: bool = False) -> None:
         await self._connection.send_headers(self, list(headers), end=end)
 
     async def end(self) -> None:
-        """Nothing more will be sent."""
+        """Close the sending side of the stream."""
         await self._connection.end_stream(self)
 
     async def reset(self) -> None:
-        """Tell the peer that nobody reads or writes any more, unless both have ended."""
+        """Reset the stream, unless both sides have already ended it."""
         await self._connection.reset_stream(self)
 
     def detach(self) -> None:
-        """Let the peer end it in its own time: what it still sends is dropped."""
+        """Stop tracking the stream without resetting it. Further data from the peer is dropped."""
         self._connection.detach_stream(self)
 
     @property
     def peer_ended(self) -> bool:
-        """Whether the peer will send nothing more."""
+        """Whether the peer has closed its side."""
         return self._peer_ended
 
     @property
     def lost_reason(self) -> str:
-        """Why it is lost; empty while it is not."""
+        """The reason that the stream was lost, or "" if it was not."""
         return self._lost_reason
 
     def _add_headers(self, headers: Iterable[tuple[str, str]]) -> None:
-        """Values of one name come together as HTTP has it, with commas."""
+        """Add headers, joining repeated names with commas as HTTP specifies."""
         for name, value in headers:
             self.headers[name] = f"{self.headers[name]},{value}" if name in self.headers else value
 
     def feed(
         self, data: bytes = b"", headers: Iterable[tuple[str, str]] = (), *, ended: bool = False, lost: str = ""
     ) -> None:
-        """What the link heard."""
+        """Deliver what the connection received for this stream."""
         self._data += data
         self._add_headers(headers)
         self._peer_ended |= ended
@@ -109,28 +109,29 @@ class Http2Stream:
         self._changed.set()
 
 
-_WINDOW_SIZE = 1 << 20  # bytes that a stream's peer may send ahead
-_MAX_STREAMS = 256  # of one peer at once
-# A client that walks a folder writes each file's description by itself. To take each as it comes would keep a processor busy, so after
-# so many reads without an answer, one of fewer bytes than this is followed by a pause of so many seconds.
+_WINDOW_SIZE = 1 << 20  # flow control window per stream, in bytes
+_MAX_STREAMS = 256  # concurrent streams per peer
+# A client that walks a directory writes each file's metadata separately, and handling each write as it arrives would keep a CPU
+# busy. So after _TRICKLE_READS reads with nothing sent, a read smaller than _SMALL_IO_SIZE is followed by a pause of _BATCH_DELAY
+# seconds.
 _TRICKLE_READS, _SMALL_IO_SIZE, _BATCH_DELAY = 30, 16 << 10, 0.002
 
 
 class ByteTransport(Protocol):
-    """The connection's bytes: worker.api.http.Hijacked."""
+    """The byte stream under a connection, such as worker.api.http.Hijacked."""
 
     async def read(self) -> bytes:
-        """b"" at its end."""
+        """Return the next bytes, or b"" at the end."""
 
     async def send(self, data: bytes) -> None:
-        """Takes the bytes in at once, in the order of the calls, and waits while the peer is slow."""
+        """Buffer the bytes immediately, in call order, then wait if the peer is slow."""
 
 
 StreamHandler = Callable[[Http2Stream], Awaitable[None]]
 
 
 class Http2Connection:
-    """`serve` answers the peer's requests; None makes us the client."""
+    """An HTTP/2 server that passes requests to `serve`, or a client if `serve` is None."""
 
     def __init__(self, wire: ByteTransport, serve: StreamHandler | None = None) -> None:
         self._transport = wire
@@ -140,25 +141,25 @@ class Http2Connection:
         self._tasks: dict[int, asyncio.Task[None]] = {}
         self._window_changed = asyncio.Event()
         self._closed_reason = ""
-        self._reads_since_send = 0  # reads since anything was sent
+        self._reads_since_send = 0
         self._send_buffer = bytearray()
-        self._has_output = asyncio.Event()  # there is something in it
+        self._has_output = asyncio.Event()  # set while `_send_buffer` has data
 
     @cached_property
     def _h2(self) -> H2Connection:
-        """Not before it is needed: buildx connects twice only to see whether it can."""
+        """The h2 state machine. It is created lazily, because buildx opens two connections only as probes."""
         return _create_h2(client=self._handler is None)
 
     async def run(self) -> None:
-        """Until the peer is gone; then every stream is lost and every task of `serve` ended."""
+        """Run until the peer disconnects, then fail all streams and cancel all handlers."""
         async with asyncio.TaskGroup() as group:
             writing = group.create_task(self._write_loop())
             try:
-                if self._handler is None:  # a server waits for its client's first word
+                if self._handler is None:  # a server waits for the client's preface
                     await self._flush()
                 await self._read_loop(group)
             except (ConnectionError, ProtocolError):
-                pass  # no more to be had from this peer
+                pass  # the connection is unusable
             finally:
                 self._fail_all_streams()
                 for task in (writing, *self._tasks.values()):
@@ -179,7 +180,7 @@ class Http2Connection:
         if isinstance(event, RequestReceived) and self._handler and event.stream_id and event.headers:
             self._start_handler(Http2Stream(self, event.stream_id, list(event.headers)), self._handler, group)  # type: ignore[arg-type]
             return
-        self._window_changed.set()  # a window may have grown, or who waits for one is lost
+        self._window_changed.set()  # a window may have grown, or a waiting stream may be lost
         stream = self._streams.get(getattr(event, "stream_id", None) or 0)
         if stream is None:
             self._acknowledge_dropped(event)
@@ -203,13 +204,13 @@ class Http2Connection:
         try:
             await serve(stream)
         except* (StreamLost, ConnectionError, ProtocolError):
-            pass  # nobody is there to be answered
+            pass  # the peer can no longer receive a response
         finally:
             self._tasks.pop(stream.stream_id, None)
             await self.reset_stream(stream)
 
     def _on_stream_reset(self, stream: Http2Stream) -> None:
-        """The peer gave the stream up: its task ends where it stands."""
+        """Handle a reset by the peer: fail the stream and cancel its handler."""
         stream.feed(lost="the other side gave it up")
         if task := self._tasks.get(stream.stream_id):
             task.cancel()
@@ -221,13 +222,13 @@ class Http2Connection:
         self._window_changed.set()
 
     def _acknowledge_dropped(self, event: Event) -> None:
-        """Bytes of a stream that nobody reads any more still count against the connection's window."""
+        """Acknowledge data of an untracked stream, since it still counts against the connection's window."""
         if isinstance(event, DataReceived) and event.stream_id:
             self._acknowledge(event.stream_id, event.flow_controlled_length or 0)
 
     def _acknowledge(self, number: int, count: int) -> None:
         if count:
-            with contextlib.suppress(ProtocolError):  # the stream is over
+            with contextlib.suppress(ProtocolError):  # the stream is closed
                 self._h2.acknowledge_received_data(count, number)
 
     async def mark_consumed(self, number: int, count: int) -> None:
@@ -235,7 +236,7 @@ class Http2Connection:
         await self._flush()
 
     async def open_stream(self, headers: Headers) -> Http2Stream:
-        """A new request. Raises StreamLost where the peer is gone."""
+        """Start a request. Raises StreamLost if the peer has disconnected."""
         self._raise_if_lost(None)
         stream = Http2Stream(self, self._h2.get_next_available_stream_id(), [])
         self._streams[stream.stream_id] = stream
@@ -268,13 +269,13 @@ class Http2Connection:
         await self._flush()
 
     def detach_stream(self, stream: Http2Stream) -> bool:
-        """False where it was forgotten before."""
+        """Stop tracking the stream. Return False if it was not tracked."""
         return self._streams.pop(stream.stream_id, None) is not None
 
     async def reset_stream(self, stream: Http2Stream) -> None:
         if not self.detach_stream(stream) or self._closed_reason or stream.lost_reason:
             return
-        with contextlib.suppress(ProtocolError):  # both sides have ended it
+        with contextlib.suppress(ProtocolError):  # both sides have already ended it
             self._h2.reset_stream(stream.stream_id, ErrorCodes.CANCEL)
         with contextlib.suppress(ConnectionError):
             await self._flush()
@@ -284,8 +285,11 @@ class Http2Connection:
             raise StreamLost(lost)
 
     async def _flush(self) -> None:
-        """Small frames leave together, once all who are at work have said theirs: each write wakes the peer, and a call's answer alone
-        is three frames. Who has much to say waits for the peer."""
+        """Queue h2's pending output. Large amounts are sent immediately, which applies backpressure.
+
+        Small frames are batched until other ready tasks have run, because each write wakes the peer and one response alone is
+        three frames.
+        """
         if data := self._h2.data_to_send():
             self._reads_since_send = 0
             self._send_buffer += data
@@ -295,7 +299,7 @@ class Http2Connection:
                 await self._send_buffered()
 
     async def _write_loop(self) -> None:
-        with contextlib.suppress(ConnectionError):  # who reads hears of it, too
+        with contextlib.suppress(ConnectionError):  # the reader gets the same error
             while await self._has_output.wait():
                 await self._send_buffered()
 
@@ -307,7 +311,10 @@ class Http2Connection:
 
 
 def _create_h2(*, client: bool) -> H2Connection:
-    """A server's headers are our own words, which h2 would take longer to look through than to send. A client's have users' text."""
+    """Create the h2 state machine. Outbound headers are validated only for a client, whose headers contain user input.
+
+    A server's headers are generated here, and validating them takes longer than sending them.
+    """
     made = H2Connection(
         H2Configuration(
             client, header_encoding="utf-8", validate_outbound_headers=client, normalize_outbound_headers=client
@@ -318,7 +325,7 @@ def _create_h2(*, client: bool) -> H2Connection:
         SettingCodes.MAX_CONCURRENT_STREAMS: _MAX_STREAMS,
         SettingCodes.MAX_HEADER_LIST_SIZE: made.DEFAULT_MAX_HEADER_LIST_SIZE,
     }
-    # In the first frame: a change would be another one, and its answer.
+    # Put the settings in the first frame. Changing them later would take another frame and its acknowledgment.
     made.local_settings = Settings(client, settings)
     made.initiate_connection()
     made.increment_flow_control_window(4 * _WINDOW_SIZE)

@@ -1,4 +1,4 @@
-"""Builds that clients have begun: what Control and LLBBridge know of one in common."""
+"""Tracks the builds that clients have started. The Control and LLBBridge services share this state."""
 
 from __future__ import annotations
 
@@ -16,14 +16,15 @@ from worker.buildkit.messages import RpcStatus, SolveRequest, Typed
 from worker.buildkit.progress import StatusBuffer
 from worker.buildkit.traces import ParentSpan, parse_traceparent
 
-_MAX_FINISHED_JOBS = 50  # builds that have ended
-_CANCELED = 1  # gRPC's code
+_MAX_FINISHED_JOBS = 50
+_CANCELED = 1  # gRPC status code
 
 
 class BuildJob:
-    """One build. `returned` is set when the client's frontend has come to its end.
+    """One build. `frontend_result` completes when the client's frontend finishes.
 
-    `attrs`: what was asked of the frontend; `answer`: what the client was told of the result; `parent`: its span of a trace.
+    `attrs` are the frontend attributes, `exporter_response` is the result sent to the client, and `parent` is the client's trace
+    span.
     """
 
     def __init__(self, request: SolveRequest, parent: ParentSpan) -> None:
@@ -35,17 +36,17 @@ class BuildJob:
         self.ended_at: datetime | None = None
         self.failure: RpcStatus | None = None
         self.pinned = False
-        self.trace = b""  # made when somebody asks for it
+        self.trace = b""  # encoded on first request
         self.exports: tuple[Export, ...] = ()
         self.progress = StatusBuffer()
         self.frontend_result: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        self.images: set[str] = set()  # what was built for it
-        self.fetched_dirs: dict[str, Path] = {}  # folders of files that were fetched for it, by reference
-        self.resources = AsyncExitStack()  # what goes with it
+        self.images: set[str] = set()  # ids of the images built for this job
+        self.fetched_dirs: dict[str, Path] = {}  # directories of fetched files, by ref
+        self.resources = AsyncExitStack()  # closed when the job ends
 
     @property
     def tags(self) -> tuple[str, ...]:
-        """The names that the image gets here."""
+        """The tags that the image gets on this node."""
         return tuple(tag for export in self.exports if export.kind == "moby" for tag in export.tags)
 
 
@@ -56,7 +57,7 @@ def _exporters(request: SolveRequest) -> tuple[Typed, ...]:
 
 
 class BuildJobs:
-    """By the references that clients choose. `news` is set, and replaced, when one begins, ends or is forgotten."""
+    """Holds jobs by client-chosen ref. `changed` is set and replaced whenever a job starts, ends or is deleted."""
 
     def __init__(self) -> None:
         self._running: dict[str, BuildJob] = {}
@@ -64,17 +65,17 @@ class BuildJobs:
         self.changed = asyncio.Event()
 
     def list_jobs(self) -> list[BuildJob]:
-        """The oldest first, without the internal ones, by which clients find out what they may ask for."""
+        """Return the jobs, oldest first, without the internal ones that clients use to probe capabilities."""
         return [job for job in (*self._finished.values(), *self._running.values()) if not job.request.internal]
 
     def delete(self, ref: str) -> None:
-        """Raises NotFound for a build that goes on or is not known."""
+        """Delete a finished job. Raises NotFound if it is running or unknown."""
         if self._finished.pop(ref, None) is None:
             raise NotFound(f"no build {ref} has ended")
         self._notify()
 
     def pin(self, ref: str, *, pinned: bool) -> None:
-        """A pinned one is not forgotten for a newer one. Raises NotFound."""
+        """Set whether a job is exempt from eviction by newer ones. Raises NotFound."""
         if (job := self._find(ref)) is None:
             raise NotFound(f"no such build: {ref}")
         job.pinned = pinned
@@ -85,8 +86,10 @@ class BuildJobs:
 
     @asynccontextmanager
     async def start_job(self, request: SolveRequest, traced: str = "") -> AsyncIterator[BuildJob]:
-        """A job for the length of the block. One that is refused has a story too, an empty one: clients wait for its end.
-        `traced`: the client's header `traceparent`."""
+        """Register a job for the duration of the block. `traced` is the client's `traceparent` header.
+
+        Even a rejected job gets an empty status stream, because clients wait for it to end.
+        """
         if request.ref in self._running:
             raise Conflict(f"the build {request.ref} runs already")
         job = BuildJob(request, parse_traceparent(traced, request.ref))
@@ -102,7 +105,7 @@ class BuildJobs:
         finally:
             job.progress.close()
             if not job.frontend_result.cancel() and not job.frontend_result.cancelled():
-                job.frontend_result.exception()  # it may have come too late for anybody to hear of it
+                job.frontend_result.exception()  # mark as retrieved, in case nothing awaited it
             self._record_finished(self._running.pop(request.ref))
 
     def _record_finished(self, job: BuildJob) -> None:
@@ -119,14 +122,14 @@ class BuildJobs:
         self._notify()
 
     async def get_running(self, ref: str) -> BuildJob:
-        """One that goes on; it may come a moment later. Raises NotFound."""
+        """Return a running job, waiting briefly for it to start. Raises NotFound."""
         job = await self.wait_for_job(ref)
         if self._running.get(ref) is not job:
             raise NotFound(f"the build {ref} has ended")
         return job
 
     async def wait_for_job(self, ref: str) -> BuildJob:
-        """The same for whoever wants to hear of it only: a short one may have ended before."""
+        """Return a running or finished job, waiting briefly for it to start. A short build may have ended already."""
         try:
             async with asyncio.timeout(OFFER_TIMEOUT):
                 while (job := self._find(ref)) is None:

@@ -1,5 +1,7 @@
-"""The messages of BuildKit's services `Control` and `LLBBridge` (control.proto, gateway.proto, worker.proto, ops.proto), as far
-as they are used here; names as there."""
+"""Defines the subset of BuildKit's Control and LLBBridge messages that the builder uses.
+
+Names follow control.proto, gateway.proto, worker.proto and ops.proto.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +44,7 @@ class ListWorkersResponse(Message, frozen=True, kw_only=True):
 
 
 class Typed(Message, frozen=True, kw_only=True):
-    """CacheOptionsEntry and Exporter: a kind with its attributes."""
+    """A type with attributes. It serves as both CacheOptionsEntry and Exporter."""
 
     type: Annotated[str, 1] = ""
     attrs: Annotated[dict[str, str], 2] = {}
@@ -54,18 +56,18 @@ class CacheOptions(Message, frozen=True, kw_only=True):
 
 
 class Definition(Message, frozen=True, kw_only=True):
-    """LLB: the operations, each as its bytes; the last one stands for the result."""
+    """An LLB definition: a list of encoded operations, the last of which is the result."""
 
     operations: Annotated[tuple[bytes, ...], 1] = ()
-    metadata: Annotated[dict[str, bytes], 2] = {}  # of each operation, by its digest
+    metadata: Annotated[dict[str, bytes], 2] = {}  # by operation digest
 
 
 class SolveRequest(Message, frozen=True, kw_only=True):
-    """Control/Solve: a client that brings a frontend of its own, as buildx always does, sends no `definition` and no `frontend`."""
+    """The request of Control/Solve. A client that runs its own frontend, as buildx does, omits `definition` and `frontend`."""
 
     ref: Annotated[str, 1] = ""
     definition: Annotated[Definition | None, 2] = None
-    exporter: Annotated[str, 3] = ""  # of clients before 0.14, in the place of `exporters`
+    exporter: Annotated[str, 3] = ""  # sent instead of `exporters` by clients before 0.14
     exporter_attrs: Annotated[dict[str, str], 4] = {}
     session: Annotated[str, 5] = ""
     frontend: Annotated[str, 6] = ""
@@ -158,7 +160,7 @@ class Pong(Message, frozen=True, kw_only=True):
 
 
 class BridgeSolveRequest(Message, frozen=True, kw_only=True):
-    """LLBBridge/Solve."""
+    """The request of LLBBridge/Solve."""
 
     definition: Annotated[Definition | None, 1] = None
     frontend: Annotated[str, 2] = ""
@@ -179,7 +181,7 @@ class Source(Message, frozen=True, kw_only=True):
 
 
 class Copy(Message, frozen=True, kw_only=True):
-    """FileActionCopy. `contents`: of a folder only what is in it; `unpack`: an archive becomes its files."""
+    """A FileActionCopy. `contents` copies only a directory's contents, and `unpack` extracts an archive."""
 
     src: Annotated[str, 1] = ""
     dest: Annotated[str, 2] = ""
@@ -190,7 +192,7 @@ class Copy(Message, frozen=True, kw_only=True):
 
 
 class FileAction(Message, frozen=True, kw_only=True):
-    """`input`: what the action changes; -1 an empty folder."""
+    """A file action. `input` is the index of the input that it changes, or -1 for an empty directory."""
 
     input: Annotated[int, 1] = 0
     copy: Annotated[Copy | None, 4] = None
@@ -250,7 +252,7 @@ class Any(Message, frozen=True, kw_only=True):
 
 
 class RpcStatus(Message, frozen=True, kw_only=True):
-    """google.rpc.Status."""
+    """A google.rpc.Status message."""
 
     code: Annotated[int, 1] = 0
     message: Annotated[str, 2] = ""

@@ -1,4 +1,4 @@
-"""Where a build's result goes beside this node's images: to the client, as an archive of its files or as the files themselves."""
+"""Exports a build's result to the client, as a tar archive or as individual files."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class ResultExporter:
         self._sessions = sessions
 
     async def export_result(self, job: BuildJob, image: str) -> dict[str, str]:
-        """What the client is told of the result, once it has all it asked for. Raises ShoalError."""
+        """Send the requested outputs to the client and return the exporter response. Raises ShoalError."""
         if not image:
             if job.exports:
                 raise NotFound("the build made no image, so there is nothing to put out")
@@ -44,7 +44,7 @@ class ResultExporter:
 
 
 async def send_files(session: BuildSession, board: StatusBuffer, builder: Builder, export: Export, image: str) -> None:
-    """Raises InvalidArgument where the client does not take them."""
+    """Send an image's files to the client. Raises InvalidArgument if the client does not accept them."""
     step = make_step("exporting to client tarball" if export.kind == "tar" else "exporting to client directory")
     async with report_step(board, step), builder.mount_image(image) as folder:
         try:

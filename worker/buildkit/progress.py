@@ -1,7 +1,8 @@
-"""What a build tells, as a client of BuildKit is told it: vertices, their parts, output, warnings.
+"""Converts build events to BuildKit status messages: vertices, transfer statuses, logs and warnings.
 
-The board keeps the latest state of each until the client has fetched it, so that a slow client costs no memory. Clients hang up
-when they are not done with a build's story soon after its end: of output that comes faster than they print, parts are left out.
+Only the latest state of each item is kept until the client fetches it, so a slow client does not increase memory use. Clients
+disconnect if they have not finished reading soon after the build ends, so output that arrives faster than they can print is
+clipped.
 """
 
 from __future__ import annotations
@@ -27,20 +28,20 @@ from worker.buildkit.messages import (
     VertexWarning,
 )
 
-_MAX_PENDING_OUTPUT = 4 << 20  # bytes of output that wait for the client
-_CHUNK_SIZE = 1 << 20  # bytes of output in one message
-_MAX_MERGED_SIZE = 4096  # bytes up to which pieces of a step's output that wait are put together
-_OUTPUT_RATE = 200 << 10  # bytes of a step's output that clients are told in a second, as BuildKit has it
-_MAX_STEP_OUTPUT = 2 << 20  # the same in all
-_TAIL_SIZE = 8 << 10  # what is always told of the output's end
-_REPLAY_SIZE = 128 << 10  # bytes of output that stay, for who asks for the story of a build that has ended
-# Seconds for which news wait for more: clients draw ten times a second, and answer each message with a ping.
+_MAX_PENDING_OUTPUT = 4 << 20  # bytes waiting for the client
+_CHUNK_SIZE = 1 << 20  # bytes of output per message
+_MAX_MERGED_SIZE = 4096  # pending chunks of a step are merged up to this many bytes
+_OUTPUT_RATE = 200 << 10  # bytes per second per step, as in BuildKit
+_MAX_STEP_OUTPUT = 2 << 20  # total bytes per step
+_TAIL_SIZE = 8 << 10  # bytes at the end of a step's output that are always sent
+_REPLAY_SIZE = 128 << 10  # bytes kept for replaying a finished build
+# Seconds to batch updates. Clients redraw ten times a second and respond to each message with a ping.
 _BATCH_DELAY = 0.05
 _CLIPPED = b"\n[output clipped]\n"
 
 
 class _OutputLimiter:
-    """Of one step: what of it may be told now, and what waits for its time or the step's end."""
+    """Rate-limits one step's output, holding back the excess until the limit allows it or the step ends."""
 
     def __init__(self) -> None:
         self._started_at = time.monotonic()
@@ -48,7 +49,7 @@ class _OutputLimiter:
         self._pending = b""
 
     def feed(self, data: bytes, room: int) -> bytes:
-        """`room`: bytes that may be told for other reasons."""
+        """Add output and return what can be sent now. `room` is the free space in the pending buffer, in bytes."""
         self._pending += data
         allowed = min(_MAX_STEP_OUTPUT, _OUTPUT_RATE * (1 + int(time.monotonic() - self._started_at)))
         if len(self._pending) <= min(room, allowed - self._sent_bytes):
@@ -64,22 +65,22 @@ class _OutputLimiter:
 
 
 class StatusBuffer:
-    """Called with a build's events (worker.build.base.Progress); `follow` gives them to one client."""
+    """Collects a build's events as its ProgressCallback. `follow` streams them to one client."""
 
     def __init__(self) -> None:
         self._vertices: dict[str, Vertex] = {}
         self._dirty_vertices: set[str] = set()
-        self._transfers: dict[str, dict[str, VertexStatus]] = {}  # of a vertex, by label
+        self._transfers: dict[str, dict[str, VertexStatus]] = {}  # by vertex, then by label
         self._dirty_transfers: dict[tuple[str, str], VertexStatus] = {}
         self._logs: deque[VertexLog] = deque()
-        self._limiters: dict[str, _OutputLimiter] = {}  # of vertices
+        self._limiters: dict[str, _OutputLimiter] = {}  # by vertex
         self._pending_bytes = 0  # bytes of output
         self._warnings: list[VertexWarning] = []
-        self._sent_logs: deque[VertexLog] = deque()  # output that was told, its end
+        self._sent_logs: deque[VertexLog] = deque()  # the tail of the output already sent
         self._sent_logs_size = 0
         self._sent_warnings: list[VertexWarning] = []
         self.source: SourceInfo | None = None
-        self.failed_step: BuildStep | None = None  # the one that failed the build
+        self.failed_step: BuildStep | None = None
         self._changed = asyncio.Event()
         self._closed = asyncio.Event()
 
@@ -107,16 +108,16 @@ class StatusBuffer:
         self._changed.set()
 
     def set_dockerfile(self, name: str, text: str) -> None:
-        """The Dockerfile, to which warnings point."""
+        """Set the Dockerfile that warnings refer to."""
         self.source = SourceInfo(filename=name, data=text.encode())
 
     def close(self) -> None:
-        """There will be no more."""
+        """Mark the end of the events."""
         self._closed.set()
         self._changed.set()
 
     async def follow(self) -> AsyncIterator[StatusResponse]:
-        """Until the board is closed and all was told."""
+        """Yield updates until the buffer is closed and drained."""
         while True:
             while (response := self.pop_updates()) is not None:
                 yield response
@@ -128,7 +129,7 @@ class StatusBuffer:
                 await wait_event(_BATCH_DELAY, self._closed)
 
     def pop_updates(self) -> StatusResponse | None:
-        """What is new since the last time; None where nothing is."""
+        """Return the changes since the last call, or None if there are none."""
         if not (self._dirty_vertices or self._dirty_transfers or self._logs or self._warnings):
             return None
         logs, size = [], 0
@@ -157,14 +158,14 @@ class StatusBuffer:
 
     @property
     def is_drained(self) -> bool:
-        """Whether a client has heard it to its end."""
+        """Whether a client has received all steps and output."""
         return bool(self._vertices) and not (self._dirty_vertices or self._logs)
 
     def steps(self) -> list[Vertex]:
         return list(self._vertices.values())
 
     def replay(self) -> StatusResponse:
-        """All that was told, of the output the end."""
+        """Return all steps and warnings, and the tail of the output already sent."""
         return StatusResponse(
             vertexes=tuple(self.steps()), logs=tuple(self._sent_logs), warnings=tuple(self._sent_warnings)
         )
@@ -225,7 +226,7 @@ class StatusBuffer:
 
 
 def vertex_name(step: BuildStep) -> str:
-    """A step as BuildKit writes it: "[build 2/5] RUN make"."""
+    """Format a step's name as BuildKit does: "[build 2/5] RUN make"."""
     if not step.stage_total:
         return step.text
     stage = f"{step.stage} " if step.stage else ""

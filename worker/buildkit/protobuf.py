@@ -1,8 +1,8 @@
-"""Protocol Buffers' wire format for typed messages, as much of proto3 as BuildKit's services use.
+"""Implements the Protocol Buffers wire format, for the subset of proto3 that BuildKit's services use.
 
-A message is a Struct whose fields name their numbers: `digest: Annotated[str, 1] = ""`. Kinds: str, bytes, int (int64 and all
-that are written like it), bool, datetime (Timestamp), another message (or None), tuples of these, and dicts (maps).
-Fields that a class does not name are skipped, as the format demands; values at their default are not written.
+A message is a Struct whose fields are annotated with their numbers: `digest: Annotated[str, 1] = ""`. Supported types are str,
+bytes, int (int64 and types encoded the same way), bool, datetime (Timestamp), optional nested messages, tuples of these, and
+dicts (maps). Unknown fields are skipped, as the format requires, and default values are not written.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ M = TypeVar("M", bound="Message")
 
 
 class Message(msgspec.Struct, frozen=True, kw_only=True):
-    """Base of all messages; every field has a default."""
+    """The base class of all messages. Every field must have a default."""
 
 
 class _Timestamp(Message, frozen=True, kw_only=True):
@@ -33,7 +33,7 @@ class _Timestamp(Message, frozen=True, kw_only=True):
 
 @dataclass(frozen=True)
 class _Codec:
-    """How one value is written: without number, and back from what was on the wire."""
+    """The wire type of a value, with functions that encode and decode it without its tag."""
 
     wire: int
     write: Callable[[Any], bytes]
@@ -63,7 +63,7 @@ def encode(message: Message) -> bytes:
 
 
 def decode(data: bytes, kind: type[M]) -> M:
-    """Raises InvalidArgument on what is no such message."""
+    """Decode a message of type `kind`. Raises InvalidArgument if the data is malformed."""
     fields = _fields_by_number(kind)
     values: dict[str, Any] = {}
     try:

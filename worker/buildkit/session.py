@@ -1,4 +1,4 @@
-"""Clients' sessions: the connections on which we call the client, for its files, accounts and secrets."""
+"""Manages client sessions: the connections on which the daemon calls the client for files, credentials and secrets."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ from worker.buildkit.session_messages import (
 )
 from worker.distribution.credentials import ANONYMOUS, Credentials
 
-_CHUNK_SIZE = 32 << 10  # bytes of a message to an SSH agent
+_CHUNK_SIZE = 32 << 10  # bytes per message to an SSH agent
 _SSH_SERVICE_PATH = "/moby.sshforward.v1.SSH/"
-_HUB_HOST = "registry-1.docker.io"  # by which clients know the account of docker.io
+_HUB_HOST = "registry-1.docker.io"  # clients keep docker.io credentials under this host
 
 
 class BuildSession:
-    """One client's. Implements worker.build.base.BuildClient. Methods raise InvalidArgument where the client fails or is gone."""
+    """Implements BuildClient over one client's session. Methods raise InvalidArgument if the client fails or disconnects."""
 
     def __init__(self, caller: GrpcClient, shared_key: str = "") -> None:
-        """`shared_key` names the client's directories: another session of the same key has the same ones."""
+        """Wrap a session. Sessions with the same `shared_key` have the same client directories."""
         self.grpc_client = caller
         self.shared_key = shared_key
 
@@ -46,7 +46,7 @@ class BuildSession:
             raise InvalidArgument(f"the client could not give the secret {id!r}: {lost}") from None
 
     async def get_credentials(self, registry: str) -> Credentials:
-        """An identity token comes as a secret without a name."""
+        """Return the client's credentials for a registry. A secret without a user name is an identity token."""
         host = _HUB_HOST if registry == "docker.io" else registry
         try:
             path = "/moby.filesync.v1.Auth/Credentials"
@@ -81,7 +81,7 @@ class BuildSession:
                     await asyncio.wait([asking])
 
     async def read_upload(self, path: str) -> AsyncGenerator[bytes, None]:
-        """What the client offers under this path: an archive that it read from its standard input."""
+        """Stream the upload at this path: an archive that the client read from its standard input."""
         try:
             async with self.grpc_client.open("/moby.upload.v1.Upload/Pull", Bytes, [("urlpath", path)]) as pipe:
                 await pipe.end()
@@ -100,7 +100,7 @@ async def _forward_requests(reader: asyncio.StreamReader, pipe: MessageStream[By
 
 
 class GrpcTunnel:
-    """A session inside of a call: the connection's bytes as messages. Implements Wire."""
+    """A ByteTransport that carries a session's bytes as the messages of a gRPC call."""
 
     def __init__(self, pipe: MessageStream[Bytes, Bytes]) -> None:
         self._stream = pipe
@@ -122,19 +122,19 @@ class GrpcTunnel:
 
 
 class BuildSessions:
-    """Those that are connected now, by the ids that clients choose."""
+    """The currently connected sessions, by client-chosen id."""
 
     def __init__(self) -> None:
         self._connected: Rendezvous[BuildSession] = Rendezvous()
 
     async def serve(self, id: str, wire: ByteTransport, shared_key: str = "") -> None:
-        """Until the client closes it."""
+        """Serve a session until the client closes it."""
         link = Http2Connection(wire)
         with self._connected.offer(id, BuildSession(GrpcClient(link), shared_key)):
             await link.run()
 
     async def get(self, id: str) -> BuildSession:
-        """It may come a moment after who asks for it. Raises Unavailable."""
+        """Return a session, waiting briefly for it to connect. Raises Unavailable."""
         try:
             return await self._connected.get(id)
         except TimeoutError:

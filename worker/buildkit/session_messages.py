@@ -1,4 +1,4 @@
-"""The messages of the services that a client offers on its session: files (fsutil's protocol), accounts, secrets, uploads, SSH agents."""
+"""Defines the messages of a client's session services: files (fsutil), credentials, secrets, uploads and SSH agents."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from typing import Annotated
 
 from worker.buildkit.protobuf import Message
 
-STAT, REQUEST, DATA, FINISH, FAILURE = range(5)  # Packet.type
+STAT, REQUEST, DATA, FINISH, FAILURE = range(5)  # values of Packet.type
 
 
 class Stat(Message, frozen=True, kw_only=True):
-    """`mode` is Go's os.FileMode, `mod_time` nanoseconds; `linkname` of a regular file makes it a hard link."""
+    """File metadata. `mode` is Go's os.FileMode and `mod_time` is in nanoseconds. A regular file with `linkname` is a hard link."""
 
     path: Annotated[str, 1] = ""
     mode: Annotated[int, 2] = 0

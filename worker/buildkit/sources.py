@@ -1,4 +1,4 @@
-"""A build's sources, fetched from where its client says they are: the Dockerfile, the context, further contexts."""
+"""Fetches a build's Dockerfile, context and named contexts from the locations that the client specifies."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ _DOCKERIGNORE = ".dockerignore"
 
 
 class SourceFetcher:
-    """Of one build, put below `folder`, which is the build's own, or into folders that `kept` gives by name."""
+    """Fetches one build's sources into its private `folder`, or into the persistent directories that `kept` provides by name."""
 
     def __init__(
         self,
@@ -46,7 +46,7 @@ class SourceFetcher:
         helpers: HelperPool,
         room: int,
     ) -> None:
-        """`room`: bytes that an archive may unpack to."""
+        """Create a fetcher. `room` limits the unpacked size of an archive, in bytes."""
         self._persistent_dir = kept
         self.session = session
         self._work_dir = folder
@@ -55,7 +55,7 @@ class SourceFetcher:
         self._max_unpacked_size = room
 
     async def load(self, wishes: FrontendOptions) -> tuple[BuildRequest, BuildContext]:
-        """The request with its Dockerfile and contexts. Raises ShoalError."""
+        """Return the request, completed with its Dockerfile and named contexts, and the main context. Raises ShoalError."""
         text, ignore = None, None
         if wishes.dockerfile_from:
             beside = await self._sync_dockerfile(wishes)
@@ -77,7 +77,7 @@ class SourceFetcher:
         return request, context
 
     async def fetch(self, place: RemoteSource) -> Path:
-        """The folder with a place's files. Raises ShoalError."""
+        """Fetch a remote source and return its directory. Raises ShoalError."""
         if place.name:
             return await self._download(place)
         folder, lone = await self._fetch_remote_context(place.address)
@@ -102,8 +102,11 @@ class SourceFetcher:
             return (await self._sync_from_client(wishes.dockerfile_from, folder, only=wanted, advance=advance)).folder
 
     async def _sync_context(self, name: str, ignore: str | None, paths: tuple[str, ...] | None) -> BuildContext:
-        """`ignore`: the text of the Dockerfile's own .dockerignore, which goes before the context's. `paths`: all that the Dockerfile
-        reads, where that is known."""
+        """Sync the main context from the client.
+
+        `ignore` is the text of the Dockerfile-specific .dockerignore, which takes precedence over the context's. `paths` are all
+        the paths that the Dockerfile reads, if known.
+        """
         if ignore is None:
             async with self._transfer_step(f"[internal] load {_DOCKERIGNORE}", "context") as advance:
                 found = await self._sync_from_client(
@@ -137,7 +140,7 @@ class SourceFetcher:
         )
 
     async def _fetch_remote_context(self, address: str) -> tuple[Path, str | None]:
-        """The context's folder; and the Dockerfile, where the address has nothing else."""
+        """Fetch a remote context. Return its directory, and the Dockerfile's text if the URL points to a bare Dockerfile."""
         folder = self._create_dir("context")
         async with self._transfer_step(f"[internal] load remote build context {address}", "context") as advance:
             if source := parse_git(address):
@@ -153,7 +156,7 @@ class SourceFetcher:
             )
 
     async def _resolve_named_context(self, name: str, source: str) -> BuildContext | str:
-        """A context of `--build-context`: the client's directory, a repository, or an image."""
+        """Resolve a `--build-context`: a client directory, a git repository or an image."""
         if source.startswith(IMAGE_SCHEME):
             return source.removeprefix(IMAGE_SCHEME)
         if repository := parse_git(source):
@@ -180,19 +183,19 @@ class SourceFetcher:
             raise InvalidArgument(f"the client's files cannot be had: {error}") from None
 
     async def _mirror_dir(self, name: str) -> Path:
-        """The folder for a client's directory: with what it had last time, where the client names its directories."""
+        """Return the mirror directory for a client directory. It persists across builds if the client has a shared key."""
         shared = self.session.shared_key
         return await self._persistent_dir(f"{name} of {shared}") if shared else self._create_dir(f"files-{name}")
 
     def _create_dir(self, name: str) -> Path:
-        """A new folder, named so that no client's word is a path here."""
+        """Create a directory. Its name is a hash, so that client input never becomes a path."""
         folder = self._work_dir / hashlib.sha256(name.encode()).hexdigest()[:12]
         folder.mkdir()
         return folder
 
     @asynccontextmanager
     async def _transfer_step(self, text: str, what: str) -> AsyncIterator[Callable[[int], None]]:
-        """Tell of a piece of work; gives what is to be called with each piece's bytes."""
+        """Report a step during the block, and yield a callback that counts transferred bytes."""
         step, total = make_step(text), 0
 
         def advance(count: int) -> None:
@@ -205,7 +208,7 @@ class SourceFetcher:
 
 
 def _ignore_patterns(text: str | None) -> tuple[str, ...]:
-    """Of a .dockerignore. Raises InvalidArgument: a client only hangs up on those that are none."""
+    """Return the patterns of a .dockerignore. Raises InvalidArgument for invalid ones, on which a client would just disconnect."""
     lines = parse_dockerignore(text or "")
     IgnoreMatcher(lines)
     return lines

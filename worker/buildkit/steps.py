@@ -1,4 +1,4 @@
-"""Work around a build that clients see as steps of it: fetching its sources, handing out its result."""
+"""Reports work outside the Dockerfile, such as fetching sources and exporting the result, as build steps."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def make_step(text: str) -> BuildStep:
 
 @asynccontextmanager
 async def report_step(progress: ProgressCallback, step: BuildStep) -> AsyncIterator[None]:
-    """Tell of the step's start, and of its end or failure. A cancelled one says nothing more."""
+    """Report the step's start, then its completion or failure. A canceled step reports nothing further."""
     progress(Started(step=step, at=datetime.now(UTC)))
     try:
         yield

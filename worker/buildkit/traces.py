@@ -1,4 +1,4 @@
-"""A build as spans of OpenTelemetry, each a line of JSON as BuildKit's clients read them: the build, and below it its steps. Pure."""
+"""Encodes a build and its steps as OpenTelemetry spans, in the JSON lines format that BuildKit clients read. Does no I/O."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from worker.buildkit.messages import Vertex
 
 MEDIA_TYPE = "application/vnd.buildkit.otlp.json.v0"
 _NO_SPAN_ID = "0" * 16
-_SPAN_KIND_INTERNAL = 1  # the kind of span
+_SPAN_KIND_INTERNAL = 1
 _STATUS_ERROR = 1
 
 
 class ParentSpan(NamedTuple):
-    """The client's span that the build belongs to, in hexadecimal digits: 32 and 16."""
+    """The client's span that the build belongs to: a trace id of 32 hex digits and a span id of 16."""
 
     trace: str
     span: str = _NO_SPAN_ID
 
 
 def parse_traceparent(header: str, ref: str) -> ParentSpan:
-    """`traceparent` as the W3C has it: 00-TRACE-SPAN-FLAGS. A client that has none gets a trace of its own for the build `ref`."""
+    """Parse a W3C `traceparent` header (00-TRACE-SPAN-FLAGS). Without a valid one, derive a trace id from the build's `ref`."""
     match header.split("-"):
         case [_, str(trace), str(span), _] if len(trace) == 32 and len(span) == 16 and _is_hex(trace + span):
             return ParentSpan(trace, span)

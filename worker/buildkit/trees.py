@@ -1,4 +1,4 @@
-"""Single files of a folder that was fetched for a client. Links in it lead nowhere outside."""
+"""Reads individual files from a directory that was fetched for a client. Symbolic links cannot escape it."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from worker.buildkit.filesend import to_fsutil_stat
 from worker.buildkit.session_messages import Stat
 from worker.runtime.syscalls import open_in_root
 
-_MAX_READ_SIZE = 8 << 20  # bytes in one answer
+_MAX_READ_SIZE = 8 << 20  # bytes per response
 
 
 def stat_file(folder: Path, path: str) -> Stat:
-    """Raises NotFound."""
+    """Return a file's metadata. Raises NotFound."""
     file = _open(folder, path, os.O_PATH)
     try:
         return to_fsutil_stat(os.fstat(file), os.path.basename(path))
@@ -23,7 +23,7 @@ def stat_file(folder: Path, path: str) -> Stat:
 
 
 def read_file(folder: Path, path: str, offset: int, length: int) -> bytes:
-    """`length` 0: to the end. Raises NotFound, TooLarge."""
+    """Read a byte range, up to the end of the file if `length` is 0. Raises NotFound, TooLarge."""
     with open(_open(folder, path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
         file.seek(offset)
         data = file.read(length if 0 < length <= _MAX_READ_SIZE else _MAX_READ_SIZE + 1)
@@ -33,7 +33,7 @@ def read_file(folder: Path, path: str, offset: int, length: int) -> bytes:
 
 
 def _open(folder: Path, path: str, flags: int) -> int:
-    """Clients look for "no such file" in the message, and go on then."""
+    """Open a path within `folder`. The error keeps the text "no such file", which clients match in order to continue."""
     root = os.open(folder, os.O_PATH | os.O_DIRECTORY)
     try:
         return open_in_root(root, path.strip("/") or ".", flags)

@@ -1,6 +1,6 @@
-"""What may be wrong with one node beside its network: each check is one function in CHECKS, and its name is the topic.
+"""Defines the doctor's checks for one node, except its network. Each is a function in CHECKS, and its name is the topic.
 
-They run in threads and may block. What is wrong with all nodes together is the managers' to say (manager/api/cluster_checks.py).
+Checks run in threads and may block. Managers run the cluster-wide checks (manager/api/cluster_checks.py).
 """
 
 from __future__ import annotations
@@ -25,15 +25,17 @@ from worker.network.kernel import links
 from worker.node import host
 from worker.runtime.cgroups import cgroup_hierarchies
 
-_TIME_ERROR = 5  # adjtimex(2): the clock is not synchronised
-_MIN_FREE_DISK_RATIO = 0.1  # of a disk, as packaging/monitoring has it
-_MIN_FREE_INOTIFY_INSTANCES = 5  # inotify instances that should be free
+_TIME_ERROR = 5  # adjtimex(2): the clock is not synchronized
+_MIN_FREE_DISK_RATIO = 0.1  # same threshold as in packaging/monitoring
+_MIN_FREE_INOTIFY_INSTANCES = 5
 _PROC = Path("/proc")
 
 
 class CheckContext(NamedTuple):
-    """The node that is looked at. `trouble`: what keeps it from its place in the cluster; `served`: certificates by the setting that
-    names their file. `repair`: put right what can safely be."""
+    """Describes the node being checked.
+
+    `trouble` is its membership error, and `served` holds its server certificates by flag name. `repair` allows safe fixes.
+    """
 
     settings: Settings
     identity: Identity
@@ -47,7 +49,7 @@ Check = Callable[[CheckContext], Iterable[Finding]]
 
 def membership(ward: CheckContext) -> Iterator[Finding]:
     if ward.trouble:
-        yield Finding(level=ERROR, topic=MEMBERSHIP, text=ward.trouble)  # these sentences say what to do
+        yield Finding(level=ERROR, topic=MEMBERSHIP, text=ward.trouble)  # the message includes the remedy
 
 
 def disk(ward: CheckContext) -> Iterator[Finding]:
@@ -59,7 +61,7 @@ def disk(ward: CheckContext) -> Iterator[Finding]:
 def check_free_space(folder: Path, found: os.statvfs_result) -> Iterator[Finding]:
     step = "`shoal system df` shows what takes the space, `shoal system prune` removes what nothing uses"
     kinds = (("space", found.f_bavail, found.f_blocks), ("inodes", found.f_favail, found.f_files))
-    for what, free, whole in kinds:  # some file systems count no inodes
+    for what, free, whole in kinds:  # some file systems report no inodes
         if free < whole * _MIN_FREE_DISK_RATIO:
             level = ERROR if free < whole * _MIN_FREE_DISK_RATIO / 10 else WARNING
             text = f"only {free / whole:.1%} of the {what} on the disk of {folder} is free: pulls and containers' writes will fail"
@@ -68,7 +70,7 @@ def check_free_space(folder: Path, found: os.statvfs_result) -> Iterator[Finding
 
 def clock(_: CheckContext) -> Iterator[Finding]:
     libc = ctypes.CDLL(None, use_errno=True)
-    state = libc.adjtimex(ctypes.create_string_buffer(512))  # struct timex, all zero: only read
+    state = libc.adjtimex(ctypes.create_string_buffer(512))  # a zeroed struct timex makes this read-only
     if state < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     yield from check_clock_state(state)
@@ -110,12 +112,12 @@ def check_cgroup_limits(kept: Mapping[str, bool]) -> Iterator[Finding]:
 def kernel(_: CheckContext) -> Iterator[Finding]:
     folder = Path("/lib/modules")
     loaded = _PROC / "modules"
-    if loaded.exists() and loaded.read_text() and folder.is_dir():  # some kernels come with all that they need
+    if loaded.exists() and loaded.read_text() and folder.is_dir():  # some kernels have everything built in
         yield from check_kernel_modules(platform.release(), os.listdir(folder))
 
 
 def check_kernel_modules(release: str, installed: Iterable[str]) -> Iterator[Finding]:
-    """An upgrade takes the modules of the kernel that still runs away."""
+    """Warn if an upgrade has removed the running kernel's modules."""
     if (others := [*installed]) and release not in others:
         text = (
             f"the modules of the running kernel {release} are gone, so new kinds of networks and file systems may fail"
@@ -137,7 +139,7 @@ def check_thread_count(running: int, allowed: int) -> Iterator[Finding]:
 
 
 def forwarding(ward: CheckContext) -> Iterator[Finding]:
-    """The daemon sets this at its start; other programs that load all settings anew may undo it."""
+    """Check the forwarding sysctls. The daemon sets them at startup, but reloading all sysctls can revert them."""
     wrong = [name for name, wanted in links.FORWARDING_SYSCTLS.items() if _sysctl_differs(_PROC / "sys" / name, wanted)]
     if wrong and ward.repair:
         links.enable_forwarding(ipv6=False)
@@ -180,7 +182,7 @@ def check_conntrack_usage(open_: int, most: int) -> Iterator[Finding]:
 
 
 def watchers(_: CheckContext) -> Iterator[Finding]:
-    """Tried with a few: whose they are, the kernel tells nobody."""
+    """Check for free inotify instances by opening a few, because the kernel does not report their usage."""
     with ExitStack() as stack:
         try:
             for _number in range(_MIN_FREE_INOTIFY_INSTANCES):
@@ -196,12 +198,15 @@ def watchers(_: CheckContext) -> Iterator[Finding]:
 def neighbours(_: CheckContext) -> Iterator[Finding]:
     for (version, limit), name in zip(kernel_limits.NEIGHBOR_LIMITS.items(), ("arp_cache", "ndisc_cache"), strict=True):
         statistics = _PROC / "net/stat" / name
-        if statistics.exists() and limit.path.exists():  # other namespaces than the machine's own do not have them
+        if statistics.exists() and limit.path.exists():  # absent outside the host's network namespace
             yield from check_neighbor_overflow(version, limit, statistics.read_text())
 
 
 def check_neighbor_overflow(version: str, limit: kernel_limits.KernelLimit, statistics: str) -> Iterator[Finding]:
-    """One line for each processor, in hexadecimal. Some entries do not count: only an overflow says that the table is full."""
+    """Report a full neighbor table. `statistics` has one hexadecimal line per CPU.
+
+    Some entries do not count toward the limit, so only a recorded overflow proves that the table is full.
+    """
     names, *lines = (line.split() for line in statistics.splitlines())
     entries, overflows = ([int(line[names.index(name)], 16) for line in lines] for name in ("entries", "table_fulls"))
     if sum(overflows) and entries[0] > 0.9 * limit.current_value:

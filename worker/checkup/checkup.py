@@ -1,6 +1,6 @@
-"""Runs the checks of one node: each in a thread of its own, for a limited time.
+"""Runs a node's doctor checks, each in its own thread and with a timeout.
 
-A disk or a program may hang for ever. Such a check is told as not done, and is not begun again before it has ended.
+A disk or a subprocess can hang indefinitely. Such a check is reported as incomplete, and is not started again until it finishes.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from worker.checkup.checks import CHECKS, Check, CheckContext
 from worker.membership.membership import Membership
 from worker.membership.own_certificates import load_server_certificate
 
-CHECK_TIMEOUT = 5.0  # seconds for each
+CHECK_TIMEOUT = 5.0  # seconds
 
 
 class NodeChecker:
@@ -28,7 +28,7 @@ class NodeChecker:
         checks: Sequence[Check] = CHECKS,
         more: Callable[[], Iterable[Finding]] = tuple,
     ) -> None:
-        """`more` is what other parts of the daemon know already."""
+        """Set up the checks. `more` returns additional findings from other components of the daemon."""
         self._settings = settings
         self._membership = membership
         self._checks = checks
@@ -49,7 +49,7 @@ class NodeChecker:
 
     @property
     def is_refused(self) -> bool:
-        """Whether the managers do not take this node in: what its own one knows is of the time before."""
+        """Return whether the managers refuse this node, in which case the local manager's state is stale."""
         return self._membership.is_refused
 
     async def run_checks(self, repair: bool) -> list[Finding]:
@@ -59,7 +59,7 @@ class NodeChecker:
         return [*(finding for told in found for finding in told), *self._extra_findings()]
 
     async def _run_check(self, check: Check, ward: CheckContext) -> list[Finding]:
-        """Who asks while the check is under way gets the same answer."""
+        """Run one check. Concurrent callers share the same run and result."""
         asked = (check, ward.repair)
         if asked not in self._running_checks or self._running_checks[asked].done():
             self._running_checks[asked] = run_in_daemon_thread(partial(run_check, check, ward), "checkup")

@@ -1,4 +1,4 @@
-"""Whether this node reaches what its settings and its cluster name: managers and registries. Only connections are tried."""
+"""Checks that this node can open TCP connections to its managers and configured registries."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ Address = tuple[str, int]
 
 
 def find_unreachable(addresses: Iterable[Address]) -> dict[Address, str]:
-    """Those that take no connection, and why."""
+    """Return the error for each address that does not accept a connection."""
     wanted = list(dict.fromkeys(addresses))
     with ThreadPoolExecutor(_MAX_CONCURRENT_PROBES) as pool:
         reasons = [*pool.map(_connect_error, wanted)]
@@ -43,7 +43,7 @@ def check_managers(addresses: Iterable[str]) -> Iterator[Finding]:
 
 
 def check_registries(settings: Settings) -> Iterator[Finding]:
-    """Mirrors and caches. Behind a proxy nothing can be said of them."""
+    """Check the registry mirrors and caches, except those reached through a proxy."""
     urls = [url for url in _registry_urls(settings) if url.host and proxy_for_url(url) is None]
     for (host, port), reason in find_unreachable((url.host or "", url.port or 443) for url in urls).items():
         text = f"no connection to the registry {host}, port {port}, which the settings name: {reason}"
@@ -52,7 +52,7 @@ def check_registries(settings: Settings) -> Iterator[Finding]:
 
 
 def _registry_urls(settings: Settings) -> Iterator[URL]:
-    from worker.distribution.endpoints import registry_host  # a node that pulls nothing does without it
+    from worker.distribution.endpoints import registry_host  # lazy: saves memory on nodes that never pull
 
     for _, mirror in parse_mirrors(settings.registry_mirrors):
         yield URL(mirror)

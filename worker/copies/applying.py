@@ -1,6 +1,6 @@
-"""Makes a folder like another one by the steps that came from there. All of one pass may be done again after a crash.
+"""Applies replication steps to a replica's directory. Replaying a whole pass after a crash is safe.
 
-Names come from another machine, and links from whoever wrote to the volume: none leads out of the folder.
+Paths come from another node and symlinks come from containers, so neither is allowed to escape the directory.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ _MISSING_PATH_ERRNOS = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
 
 class StepApplier:
-    """`top`: a descriptor of the folder. Use it as a context."""
+    """Applies steps beneath the directory descriptor `top`. Use it as a context manager."""
 
     def __init__(self, top: int) -> None:
         self._root_fd = top
-        self._cached_directory: tuple[bytes, int] = b"", top  # the one that was needed last
+        self._cached_directory: tuple[bytes, int] = b"", top  # most recently opened directory
         self._cached_file: tuple[bytes, int] | None = None
 
     def __enter__(self) -> StepApplier:
@@ -57,10 +57,10 @@ class StepApplier:
                     case Finished(entry=entry):
                         self._set_metadata(entry)
 
-    # -- places
+    # -- path resolution
 
     def _resolve_parent(self, path: bytes) -> tuple[int, bytes]:
-        """(a descriptor of the folder that it is in, its name there)."""
+        """Return a descriptor of the parent directory of `path`, and its base name."""
         parent, _, name = path.rpartition(b"/")
         if self._cached_directory[0] != parent:
             self._close_directory()
@@ -155,7 +155,7 @@ class StepApplier:
                 view, offset, length = view[written:], offset + written, length - written
 
     def _zero_range(self, path: bytes, offset: int, length: int) -> None:
-        """Behind the file's end there is nothing to do: its size comes last."""
+        """Zero a byte range. Anything past the end of the file is skipped, because a later step sets the size."""
         file = self._open_file(path)
         length = min(length, os.fstat(file).st_size - offset)
         if length <= 0:
@@ -180,7 +180,7 @@ class StepApplier:
 
 
 def _set_xattrs(place: bytes, wanted: Sequence[tuple[str, bytes]]) -> None:
-    """Owner and mode are there already: a change of them takes capabilities away, and access lists say the same as the mode."""
+    """Replace the extended attributes. Call this after chown and chmod: chown clears file capabilities, and ACLs mirror the mode."""
     try:
         there = os.listxattr(place, follow_symlinks=False)
     except OSError as error:

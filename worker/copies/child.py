@@ -1,8 +1,8 @@
-"""The process that reads and writes volumes' files for the daemon: `python -m worker.copies.child '<job as JSON>'`.
+"""Reads and writes volume files in a child process that dies with the daemon: `python -m worker.copies.child '<job as JSON>'`.
 
-It answers with lines of JSON: {"ok": …} or {"error": code, "message": …}. A look through a volume is one job with several orders, a line of
-standard input each, so that no process has to start in a pause. It says {"part": n} when a file of steps is complete, {"free": null}
-when it needs the volume no more, and {"seen": …} with what it found. It dies with the daemon.
+Responses are JSON lines: {"ok": …} or {"error": code, "message": …}. A scan job runs one pass per line of standard input, so that
+no process has to start while containers are frozen. Each pass reports {"part": n} for every completed segment, {"free": null}
+once it no longer needs the volume, and {"seen": …} with its result.
 """
 
 from __future__ import annotations
@@ -26,17 +26,24 @@ from worker.images.child import error_response
 from worker.runtime.syscalls import die_with_parent, syncfs
 
 Job = dict[str, Any]
-PROGRESS_FILE = "applied"  # the file beside a run's parts that says how many are in the folder for sure
+PROGRESS_FILE = "applied"  # file next to the segments that counts those durably applied
+# high priority is for work that blocks containers
 _BACKGROUND_NICENESS, _URGENT_NICENESS = (
     10,
     -10,
-)  # the niceness of work for which nobody stands still, and of that for which somebody does
+)
 
 
 def _scan_volume(job: Job) -> None:
-    """`folder`, `known` and `others` (lists), `room` (an empty folder), `key`, `timeless`, `awaited`: services stand still until all of it
-    is over. Orders: `new` (a list), and whether it is `urgent`: then nobody writes to the folder until it is free, and no step waits for
-    others to be sent."""
+    """Scan `folder` once for each request on standard input.
+
+    `known` is the volume's previous manifest, `others` are the replicas' manifests, and `room` is an empty scratch directory.
+    `key` is the fingerprint key, `timeless` means that file timestamps are unreliable, and `awaited` that services are down until
+    the job finishes.
+
+    A request gives the path of the `new` manifest. If it is `urgent`, writers stay frozen until "free" is reported, so the pass
+    does not wait for earlier segments to be sent.
+    """
     top, parts, place = _open_directory(job["folder"]), Path(job["room"], "parts"), Path(job["room"], "clones")
     parts.mkdir()
     place.mkdir()
@@ -52,7 +59,7 @@ def _scan_volume(job: Job) -> None:
             _respond({"free": None})
         spool.backpressure = not urgent
         survey = VolumeScanner(source, known, others, spool)
-        sync = None if urgent or job["awaited"] else top  # it only saves work for the next pass
+        sync = None if urgent or job["awaited"] else top  # syncfs only saves work in the next pass
         seen = survey.run(new, bytes.fromhex(job["key"]), sync=sync, timeless=job["timeless"])
         if not (urgent and clones):
             _respond({"free": None})
@@ -63,7 +70,7 @@ def _scan_volume(job: Job) -> None:
 
 
 def _apply_passes(job: Job) -> None:
-    """`folder`, `parts`: the folder with them, `passes`: the number of each one's last part. One that a crash interrupted is done again."""
+    """Apply the segments in directory `parts` to `folder`. `passes` lists each pass's last segment; an interrupted pass is replayed."""
     top, parts = _open_directory(job["folder"]), Path(job["parts"])
     applied = parts / PROGRESS_FILE
     done = int(applied.read_text()) if applied.exists() else 0
@@ -78,7 +85,7 @@ def _apply_passes(job: Job) -> None:
 
 
 def _apply_segment(job: Job) -> None:
-    """`folder`, `part`: one file of steps, for a folder that is of no use yet."""
+    """Apply the single segment `part` to `folder`, a replica that is still in its initial sync."""
     with StepApplier(_open_directory(job["folder"])) as applier:
         applier.apply([Path(job["part"])])
     _respond({"ok": None})
@@ -100,7 +107,7 @@ def main() -> int:
     job = json.loads(sys.argv[1])
     die_with_parent(signal.SIGKILL)
     if os.getppid() != job["parent"]:
-        return 1  # the daemon died before the line above took hold
+        return 1  # the daemon died before die_with_parent took effect
     os.umask(0)
     try:
         _JOBS[job["do"]](job)

@@ -1,4 +1,4 @@
-"""A folder as it was in a pause, to be read afterwards: where files can share their blocks, a clone of each changed one takes no time."""
+"""Captures a frozen volume with reflinks, so that its containers can resume before the changed files are read."""
 
 from __future__ import annotations
 
@@ -17,13 +17,15 @@ _FICLONE = 0x40049409
 
 
 class ReflinkSnapshot:
-    """`top`: a descriptor of the folder, to which nobody writes until this is made. `known`: a list of what it had before. The clones are
-    files in `place`, each until it is read."""
+    """Provides a point-in-time view of the directory descriptor `top`, which must not change until the constructor returns.
+
+    Files that changed since the manifest `known` are cloned into `place`. Each clone is unlinked when it is opened.
+    """
 
     def __init__(self, top: int, known: Path, place: Path) -> None:
         self._clone_directory = place
-        self._walk_entries: list[WalkEntry | bytes] = []  # the path alone of what is as it was known
-        self._entries: dict[bytes, tuple[ManifestEntry, int]] = {}  # and the number of the clone
+        self._walk_entries: list[WalkEntry | bytes] = []  # only the path, for unchanged entries
+        self._entries: dict[bytes, tuple[ManifestEntry, int]] = {}  # entry and clone number, by path
         listing, cloned = ManifestReader(known), set[int]()
         for found in walk_tree(top, lambda: None):
             _, before = listing.advance_to(found.path)
@@ -67,7 +69,7 @@ class ReflinkSnapshot:
 
 
 def reflink_file(file: int, path: Path) -> None:
-    """Raises OSError where the file system cannot."""
+    """Create `path` as a reflink of the open file. Raises OSError if the file system does not support it."""
     other = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     try:
         fcntl.ioctl(other, _FICLONE, file)
@@ -76,7 +78,7 @@ def reflink_file(file: int, path: Path) -> None:
 
 
 def supports_reflink(place: Path) -> bool:
-    """Whether files there can share their blocks."""
+    """Return whether the file system that holds `place` supports reflinks."""
     one, other = place / "one", place / "other"
     one.write_bytes(bytes(4096))
     file = os.open(one, os.O_RDONLY | os.O_CLOEXEC)

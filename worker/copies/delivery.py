@@ -1,4 +1,4 @@
-"""Files of steps on their way to other nodes: each gets all of them in order, and one that fails is left behind."""
+"""Streams segments to replica nodes. Each node receives them in order; a node that fails is skipped for the rest of the sync."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from worker.sharing.part import run_in_thread_shielded
 from worker.sharing.peers import PeerClient
 
 TRANSFER_ERRORS = (aiohttp.ClientError, TimeoutError, OSError, ShoalError)
-_RESPONSE_TIMEOUT = 30.0  # seconds in which a node must answer, or take another piece of what it gets
-_SEGMENT_TIMEOUT = 300.0  # seconds in which it must have a whole file of steps on its disk
-_FULL_VOLUME_TIMEOUT = 3600.0  # seconds for what concerns the whole copy: to read it, or to apply a run
+_RESPONSE_TIMEOUT = 30.0  # seconds for a node to respond or accept the next chunk
+_SEGMENT_TIMEOUT = 300.0  # seconds for a node to write a whole segment to disk
+_FULL_VOLUME_TIMEOUT = 3600.0  # seconds for a node to scan its replica or apply a sync
 _READ_SIZE = 1 << 20
 
 
 class ReplicaClient:
-    """One with a copy of the volume, at the address of its peer port. All methods raise one of FAILURES; use them inside `peers.use()`."""
+    """Talks to one replica node on its peer port. Use it inside `peers.use()`. All methods may raise TRANSFER_ERRORS."""
 
     def __init__(self, peers: PeerClient, node_id: str, address: str, volume: str) -> None:
         self.id = node_id
@@ -33,7 +33,7 @@ class ReplicaClient:
         self._path = f"{REPLICATION_PATH}{volume}"
 
     async def get_snapshot_id(self) -> str:
-        """The id of the state that its copy is in; "" where that is none of ours, or it has none."""
+        """Return the ID of the snapshot that the replica holds, or "" if it has no complete snapshot."""
         async with asyncio.timeout(_RESPONSE_TIMEOUT), self._request("GET", self._path) as answer:
             try:
                 return msgspec.json.decode(await answer.read(), type=ReplicaStateResponse).id
@@ -41,7 +41,7 @@ class ReplicaClient:
                 raise Unavailable(f"its answer cannot be read: {error}") from None
 
     async def fetch_manifest(self, key: bytes, place: Path) -> None:
-        """What is there, as a file."""
+        """Have the node scan its replica, and save the resulting manifest at `place`."""
         async with (
             asyncio.timeout(_FULL_VOLUME_TIMEOUT),
             self._request("POST", f"{self._path}/list", data=key) as answer,
@@ -72,7 +72,7 @@ class ReplicaClient:
 
 
 async def _stream_segment(part: Path, limit: asyncio.Timeout) -> AsyncIterator[bytes]:
-    """Each piece that is taken gives the node more time."""
+    """Yield the segment's contents, extending the timeout each time the node accepts a chunk."""
     clock = asyncio.get_running_loop().time
     with part.open("rb") as file:
         while chunk := await asyncio.to_thread(file.read, _READ_SIZE):
@@ -82,14 +82,14 @@ async def _stream_segment(part: Path, limit: asyncio.Timeout) -> AsyncIterator[b
 
 
 class SegmentUploader:
-    """`failed`: why a node got no more, by its id. Files go as soon as nobody is to get them any more."""
+    """Sends each segment to all nodes and deletes it once no node needs it. `failed` maps node IDs to errors."""
 
     def __init__(self, run: str, spool: Path, nodes: Sequence[ReplicaClient]) -> None:
         self.failed: dict[str, Exception] = {}
         self._sync_id = run
         self._spool = spool
         self._queues: Mapping[ReplicaClient, asyncio.Queue[int | None]] = {node: asyncio.Queue() for node in nodes}
-        self._pending_counts: dict[int, int] = {}  # how many are still to get each file
+        self._pending_counts: dict[int, int] = {}  # number of nodes that still need each segment
 
     def add(self, number: int) -> None:
         self._pending_counts[number] = len(self._queues)
@@ -98,7 +98,7 @@ class SegmentUploader:
 
     @asynccontextmanager
     async def uploading(self) -> AsyncIterator[None]:
-        """While the block runs; at its end return once all has arrived."""
+        """Send segments in the background while the block runs. On exit, wait until all have been sent."""
         async with asyncio.TaskGroup() as group:
             for node in self._queues:
                 group.create_task(self._upload_to(node))

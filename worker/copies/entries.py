@@ -1,7 +1,7 @@
-"""What is in a folder, as a list on disk: by it two folders are compared without their bytes, and what has not changed is not read again.
+"""Defines the manifest: a file that lists a directory tree, so that trees can be compared without reading unchanged data.
 
-A list has a key of its own, by which blocks get their fingerprints, then all entries in the order of a walk: a folder comes before
-what is in it, and names are sorted. Standard library, msgspec and cryptography only: child processes use this.
+A manifest starts with a timestamp and the key for its block fingerprints. Entries follow in walk order: sorted by name, with each
+directory before its contents. Child processes use this module, so it imports only the standard library, msgspec and cryptography.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from typing import BinaryIO
 
 import msgspec
 
-BLOCK_SIZE = 1 << 14  # bytes that are compared, and sent, as one: most databases write pages of 8 or 16 KiB
-FINGERPRINT_SIZE = 16  # bytes of a block's fingerprint
-ZERO_FINGERPRINT = bytes(FINGERPRINT_SIZE)  # that of a block of zeros
+BLOCK_SIZE = 1 << 14  # bytes; unit of comparison and transfer (most databases write 8 or 16 KiB pages)
+FINGERPRINT_SIZE = 16  # bytes
+ZERO_FINGERPRINT = bytes(FINGERPRINT_SIZE)  # of an all-zero block
 FINGERPRINT_KEY_SIZE = 16  # bytes
 _HEADER = struct.Struct(">Q16s")
 _LENGTH = struct.Struct(">I")
@@ -25,15 +25,18 @@ _ZEROS = bytes(BLOCK_SIZE)
 
 
 class ManifestEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`path` below the folder, b"" for itself. `mode` with the kind. `target` of a symbolic link, `device` of a device. `first`: the path
-    of the first one of the same hard link. `marks`: the blocks' fingerprints. `inode` and `changed` (ns) tell on the folder's own
-    machine whether the content is still the same."""
+    """Describes one file, directory, link or device.
+
+    `path` is relative to the root, which is b"". `mode` includes the file type, and `target` is a symlink's target. For a hard
+    link, `first` is the first path to the same inode. `attributes` are xattrs, and `marks` are the concatenated block
+    fingerprints. `inode` and `changed` (ctime in ns) detect changes, and are meaningful only on the node that wrote the manifest.
+    """
 
     path: bytes
     mode: int
     uid: int = 0
     gid: int = 0
-    modified: int = 0  # ns
+    modified: int = 0  # mtime in ns
     size: int = 0
     device: int = 0
     target: bytes = b""
@@ -56,13 +59,15 @@ class ManifestEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return stat.S_ISDIR(self.mode)
 
     def metadata(self) -> tuple[object, ...]:
-        """All that another machine is to have as well, but the content and what the kind says."""
+        """Return the replicated attributes, excluding the content and type-specific fields."""
         return self.mode, self.uid, self.gid, self.modified, self.size, self.attributes
 
 
 class BlockFingerprinter:
-    """GMAC with a key that is never told to who writes the blocks: two different ones have the same one as good as never, and it is made
-    five times as fast as a hash."""
+    """Fingerprints blocks with GMAC, which is five times as fast as a hash.
+
+    Containers never learn the key, so collisions are negligible.
+    """
 
     def __init__(self, key: bytes) -> None:
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -76,12 +81,12 @@ class BlockFingerprinter:
 
 
 def walk_order_key(path: bytes) -> list[bytes]:
-    """Sorts paths as they are met on a walk."""
+    """Return a key that sorts paths in walk order."""
     return path.split(b"/")
 
 
 class ManifestWriter:
-    """Writes a list to a file. It counts once `close` has returned."""
+    """Writes a manifest. The file appears under its final name only when `close` completes."""
 
     def __init__(self, path: Path, key: bytes) -> None:
         self._path = path
@@ -96,7 +101,7 @@ class ManifestWriter:
         self._file.write(data)
 
     def close(self, since: int) -> None:
-        """`since`: ns, see Listing."""
+        """Make the manifest durable. `since` is in ns; see ManifestReader."""
         self._file.write(_LENGTH.pack(0))
         self._file.seek(0)
         self._file.write(_HEADER.pack(since, self._key))
@@ -107,8 +112,10 @@ class ManifestWriter:
 
 
 class ManifestReader:
-    """A list on its way through the folder that it is compared with. `since`: in ns by the machine's clock; files that changed before have
-    the content that the list says as long as their times are the same."""
+    """Reads a manifest in step with a directory walk.
+
+    `since` is a wall-clock time in ns. A file whose ctime is earlier, and still matches its entry, is known to be unchanged.
+    """
 
     def __init__(self, path: Path | None) -> None:
         self.since, self.key = 0, b""
@@ -120,7 +127,7 @@ class ManifestReader:
         self._next = next(self._entries, None)
 
     def advance_to(self, path: bytes | None) -> tuple[list[ManifestEntry], ManifestEntry | None]:
-        """(entries before `path`, the one of `path`). None: all that are left."""
+        """Return the unread entries before `path`, and the entry for `path` if it exists. None consumes all remaining entries."""
         passed: list[ManifestEntry] = []
         if self._next is None or self._next.path != path:
             key = None if path is None else walk_order_key(path)
@@ -134,7 +141,7 @@ class ManifestReader:
 
 
 def read_manifest_header(listing: Path) -> tuple[int, bytes]:
-    """Its `since` and `key`."""
+    """Return the manifest's `since` timestamp and fingerprint key."""
     with listing.open("rb") as file:
         since, key = _HEADER.unpack(file.read(_HEADER.size))
         return since, key

@@ -1,4 +1,4 @@
-"""Whether anything has changed in a small folder: no process has to look through it then."""
+"""Checks cheaply whether a small volume has changed, to avoid starting a scanner process."""
 
 from __future__ import annotations
 
@@ -6,18 +6,18 @@ import os
 from pathlib import Path
 from typing import NamedTuple
 
-MAX_ENTRIES = 5000  # files and folders that are looked at
+MAX_ENTRIES = 5000  # files and directories
 
 
 class TreeSignature(NamedTuple):
-    """`all`: of names, inodes and times of change. `newest`: the last such time, in ns."""
+    """Summarizes a directory tree. `all` is a hash of all inode numbers and ctimes, and `newest` is the latest ctime in ns."""
 
     all: int
     newest: int
 
 
 def compute_tree_signature(folder: Path) -> TreeSignature | None:
-    """None where there is too much. Blocks shortly: call it in a thread."""
+    """Return the tree's signature, or None if it is too large or is changing. This blocks briefly, so call it in a thread."""
     status = folder.stat()
     found, newest, pending = [(status.st_ino, status.st_ctime_ns)], status.st_ctime_ns, [folder.as_posix()]
     try:
@@ -31,5 +31,5 @@ def compute_tree_signature(folder: Path) -> TreeSignature | None:
             if len(found) + len(pending) > MAX_ENTRIES:
                 return None
     except OSError:
-        return None  # it changes just now
+        return None  # the tree changed during the walk
     return TreeSignature(hash(tuple(sorted(found))), newest)

@@ -1,8 +1,7 @@
-"""Copies of volumes, as the rest of the daemon uses them: what the managers want of volumes' homes is told here, and what this node has of
-them is asked here.
+"""Reconciles this node's volumes and replicas with the placements that managers assign, and reports their state.
 
-Of each volume whose home this node is, the other nodes that the managers chose get a copy about once a minute. What this node has of an
-earlier home is set aside, once nobody uses it. A copy becomes the volume when this node becomes the home.
+As a volume's primary, the node syncs its replicas about once a minute. When it becomes the primary, it promotes its replica. When
+it stops being the primary, it demotes or sets aside its data as soon as no container uses it.
 """
 
 from __future__ import annotations
@@ -39,14 +38,12 @@ from worker.sharing.server import PeerRoute
 from worker.volumes.base import labels_for_replica
 from worker.volumes.notes import VolumeHandover
 
-SYNC_INTERVAL = 60.0  # seconds between the copies of a volume
-_FREEZE_COOLDOWN_FACTOR = (
-    100  # times as long as a pause until the next one: containers stand still for at most 1 % of the time
-)
-_HOOK_COOLDOWN_FACTOR = 20  # the same for users' commands
-_SYNC_SPACING_FACTOR = 5  # times as long as a run until the next one
-_SIZE_POLL_INTERVAL = 600.0  # seconds between looks at how large volumes are
-_RETRY_DELAY = 10.0  # seconds until what could not be done is tried again
+SYNC_INTERVAL = 60.0  # seconds
+_FREEZE_COOLDOWN_FACTOR = 100  # wait this multiple of a freeze before the next sync: at most 1% of the time is frozen
+_HOOK_COOLDOWN_FACTOR = 20  # the same, for time spent in hooks
+_SYNC_SPACING_FACTOR = 5  # syncs start at least this multiple of their duration apart
+_SIZE_POLL_INTERVAL = 600.0  # seconds
+_RETRY_DELAY = 10.0  # seconds
 
 log = structlog.get_logger()
 
@@ -56,10 +53,13 @@ async def _no_wait(name: str = "") -> None:
 
 
 class VolumeReplicator:
-    """`node_id`: this node's own, which changes when it joins another cluster. `changed` is set when `states` may say something else.
+    """Replicates, promotes and demotes this node's volumes.
 
-    So that two never write (worker/lease): nobody gets a copy before `counted` returns, as from then on tasks end here when no manager is
-    heard; and no copy becomes the volume of this name before `free` does, as it may have promised to wait.
+    `node_id` returns the current node ID, which changes when the node joins another cluster. `changed` is set when the result of
+    `states` may have changed.
+
+    Two callbacks connect it to fencing (worker/lease). Periodic syncs start only after `counted` returns, when tasks have
+    deadlines. A replica is promoted only after `free` returns, when this node's promises to the old primary have expired.
     """
 
     def __init__(
@@ -77,29 +77,29 @@ class VolumeReplicator:
         self._replica_store = ReplicaStore(engine.volumes.replicas_dir, self._find_seed_data)
         self.replica_readers = ReplicaReaders(self._replica_store)
         self._loaded = asyncio.Event()
-        self._placements: Mapping[str, VolumeHome] = {}  # by volume
+        self._placements: Mapping[str, VolumeHome] = {}  # by volume name
         self._tasks: Mapping[str, Task] = {}  # by ID
         self._reconcile_needed = asyncio.Event()
         self._placements_changed: RecurringEvent[None] = RecurringEvent()
-        self._sync_wakeups: dict[str, asyncio.Event] = {}  # of volumes that are copied from here
+        self._sync_wakeups: dict[str, asyncio.Event] = {}  # wake each volume's sync loop
         self._last_syncs: dict[str, SyncResult] = {}
-        self._cooldown_until: dict[str, float] = {}  # until when containers are left alone
-        self._frozen_seconds = defaultdict[str, float](float)  # seconds for which containers stood still, by volume
+        self._cooldown_until: dict[str, float] = {}  # earliest next sync, to limit freezes and hooks
+        self._frozen_seconds = defaultdict[str, float](float)  # total by volume
         self._sizes: dict[str, int] = {}
         self._errors: dict[str, str] = {}
-        self._pinned_replicas: dict[str, str] = {}  # volumes whose copy is read by the node that has it
-        self._locks = KeyedLocks()  # of what is done with each volume of this node
+        self._pinned_replicas: dict[str, str] = {}  # by volume: the node that is backing up its replica
+        self._locks = KeyedLocks()  # serialize work on each local volume
         self._sync_slots = asyncio.Semaphore(max(1, (os.cpu_count() or 1) // 2))
         engine.volumes.number_of = self._primary_epoch
 
     def routes(self) -> Sequence[PeerRoute]:
-        """For the peer port."""
+        """Return the routes to serve on the peer port."""
         return ReplicaReceiver(
             self._replica_store, self._replica_placement, self._placements_changed, self.changed.set
         ).routes()
 
     def set_desired(self, homes: Mapping[str, VolumeHome], tasks: Mapping[str, Task] | None = None) -> None:
-        """Apply this node's assignments: `homes` by any key, and by ID the `tasks`, which declare the volumes' commands."""
+        """Apply this node's assignments. The keys of `homes` are ignored. `tasks`, keyed by ID, declare the volumes' hooks."""
         self._tasks = tasks or {}
         self._placements = {home.spec.name: home for home in homes.values()}
         self.replica_readers.interrupt_unless(
@@ -109,7 +109,7 @@ class VolumeReplicator:
         self._placements_changed.fire(None)
 
     def states(self) -> Mapping[str, VolumeState]:
-        """By volume, of all that have a home, or had one here. Nothing but defaults where nothing of it is here."""
+        """Return, by name, the state of each volume that has a placement or local data. Volumes without local data get defaults."""
         notes, kept = self._engine.volumes.epoch_records(), self._replica_store.get_all()
         aside: dict[str, list[str]] = {}
         for name, note in notes.items():
@@ -131,7 +131,6 @@ class VolumeReplicator:
         return state
 
     def collect_metrics(self) -> MetricsPage:
-        """For Prometheus."""
         made, paused = (
             MetricsPage("shoal_volume_"),
             [((name,), seconds) for name, seconds in self._frozen_seconds.items()],
@@ -141,10 +140,10 @@ class VolumeReplicator:
         )
         return made
 
-    # -- where the home is here
+    # -- promotion
 
     async def ensure_ready(self, names: Sequence[str]) -> None:
-        """Return once a task may use these volumes here. Raises Unavailable with the reason why not; volumes without a home are free."""
+        """Wait until a task may use these volumes on this node, or raise Unavailable. Volumes without a placement are always ready."""
         await self._loaded.wait()
         for name in names:
             if home := self._placements.get(name):
@@ -157,11 +156,11 @@ class VolumeReplicator:
         if home.closed:
             raise Unavailable(f"volume {name} moves to another node just now", ("volume", name))
         note = self._engine.volumes.epoch_records().get(name)
-        if note is None or note.number != home.number or note.given:  # else no task waits for a copy that is on its way
+        if note is None or note.number != home.number or note.given:  # skip the lock otherwise: a sync may hold it
             await self._become_primary(home)
 
     def _needs_promotion(self, home: VolumeHome) -> bool:
-        """Whether the home is here, and what has the volume's name here is not its data yet. Nobody may get that as a copy."""
+        """Return whether this node is the primary but its volume does not hold this epoch's data yet, and must not be replicated."""
         note = self._engine.volumes.epoch_records().get(home.spec.name)
         is_older = (
             note.number < home.number if note is not None else self._replica_store.get(home.spec.name) is not None
@@ -169,7 +168,7 @@ class VolumeReplicator:
         return home.node_id == self._node_id() and is_older
 
     async def _retry_promotion(self, name: str) -> None:
-        """Also where no task comes: the volume of a service that is stopped is saved, copied and moved as any other."""
+        """Retry promotion without waiting for a task: a stopped service's volume must still be backed up, replicated and moved."""
         while (home := self._placements.get(name)) is not None and self._needs_promotion(home):
             try:
                 await self._become_primary(home)
@@ -179,7 +178,7 @@ class VolumeReplicator:
             await asyncio.sleep(_RETRY_DELAY if self._needs_promotion(home) else 0)
 
     async def _become_primary(self, home: VolumeHome) -> None:
-        """The newest that this node has of the volume becomes the data of this home."""
+        """Make the newest local data, whether the replica or the existing volume, the volume of the current epoch."""
         name = home.spec.name
         async with self._locks[name], self._replica_store.locks[name]:
             note = self._engine.volumes.epoch_records().get(name)
@@ -192,7 +191,7 @@ class VolumeReplicator:
                 await self._promote_replica(home, kept)
             elif self._volume_exists(name):
                 self._engine.volumes.record_epoch(name, home.number)
-                await self._replica_store.delete(name)  # it is older than the volume, or was never complete
+                await self._replica_store.delete(name)  # the replica is older than the volume, or incomplete
         self.changed.set()
 
     async def _promote_replica(self, home: VolumeHome, kept: ReplicaMetadata) -> None:
@@ -212,18 +211,18 @@ class VolumeReplicator:
         return home.number if home is not None and home.node_id == self._node_id() else 0
 
     def _find_seed_data(self, name: str) -> Path | None:
-        """What this node had of the volume when it was its home itself: most of it may still be the same."""
+        """Return the volume's most recently set-aside data, if any. Much of it may still match, so it can seed a new replica."""
         former = [
             (note.number, aside) for aside, note in self._engine.volumes.epoch_records().items() if note.former == name
         ]
         return Path(self._engine.volumes.get(max(former)[1]).mountpoint) if former else None
 
     def require_primary(self, name: str, node_id: str) -> None:
-        """Raises Forbidden where the node is not the home of a volume with a copy here."""
+        """Raise Forbidden unless `node_id` is the volume's primary and this node is one of its replicas."""
         require_primary(name, self._replica_placement(name), node_id)
 
     def _replica_placement(self, name: str) -> VolumeHome | None:
-        """The volume's home, where this node is to have a copy."""
+        """Return the volume's placement if this node should hold a replica of it."""
         home = self._placements.get(name)
         return home if home is not None and self._is_replica_node(home) else None
 
@@ -234,7 +233,7 @@ class VolumeReplicator:
     # -- sending
 
     async def run_final_sync(self, name: str, node_id: str) -> None:
-        """The node has all that the volume has. For moves: no task uses it any more. Raises ShoalError."""
+        """Run the final sync of a planned move to `node_id`, after all tasks have stopped using the volume. Raises ShoalError."""
         home = self._placements.get(name)
         if home is None:
             raise Unavailable(f"volume {name} has no home", ("volume", name))
@@ -250,7 +249,7 @@ class VolumeReplicator:
         name, peers = home.spec.name, self._engine.sharing.peers
         nodes = [ReplicaClient(peers, id, home.addresses.get(id, ""), name) for id in node_ids]
         sender = VolumeSync(self._engine, home, nodes, lambda: self._tasks, self._last_syncs.get(name), awaited=awaited)
-        turn = nullcontext() if awaited else self._sync_slots  # no service is down for as long as another volume takes
+        turn = nullcontext() if awaited else self._sync_slots  # a move must not queue behind other volumes
         async with self._locks[name], turn, peers.use():
             try:
                 sent = await sender.run()
@@ -264,18 +263,18 @@ class VolumeReplicator:
         return sent
 
     def consistent_replicas(self, name: str) -> Sequence[tuple[str, str]]:
-        """Ids and addresses of nodes that get copies of the volume from here, each as it was at one moment."""
+        """Return the ID and address of each node that receives crash-consistent replicas of the volume from this node."""
         home = self._placements.get(name)
         addresses = home.addresses if home and home.spec.pause else {}
         return [(id, addresses[id]) for id in self._sync_destinations(home) if id in addresses]
 
     @asynccontextmanager
     async def pin_replica(self, name: str, node_id: str) -> AsyncIterator[None]:
-        """While the block runs, the node reads the copy that it has, and gets no other one."""
+        """Suspend syncs to `node_id` while the block runs, so that the node can read a stable replica."""
         self._pinned_replicas[name] = node_id
         try:
             async with self._locks[name]:
-                pass  # what is on its way arrives first
+                pass  # wait for a sync in progress
             yield
         finally:
             del self._pinned_replicas[name]
@@ -284,8 +283,10 @@ class VolumeReplicator:
 
     @asynccontextmanager
     async def backup_hooks(self, name: str) -> AsyncIterator[bool]:
-        """For a backup: the block runs between the user's commands, which no copy runs meanwhile. Says whether containers are to stand
-        still. Raises Unavailable."""
+        """Run a backup between the volume's hooks, excluding syncs that would run them too. Yield whether to freeze the writers.
+
+        Raises Unavailable.
+        """
         home = self._placements.get(name)
         spec = home.spec if home and home.node_id == self._node_id() else VolumeHomeSpec(name=name)
         async with (
@@ -294,10 +295,9 @@ class VolumeReplicator:
         ):
             yield spec.pause
 
-    # -- what goes on all the time
+    # -- background work
 
     async def run(self) -> None:
-        """For ever."""
         await self._replica_store.load()
         self._loaded.set()
         async with asyncio.TaskGroup() as group:
@@ -320,14 +320,16 @@ class VolumeReplicator:
                 await wait_event(_RETRY_DELAY if await self._clean_up() else None, self._reconcile_needed)
 
     def _sync_destinations(self, home: VolumeHome | None) -> list[str]:
-        """Nodes that are to get copies from here."""
+        """Return the IDs of the nodes that this node should replicate the volume to."""
         if home is None or home.node_id != self._node_id() or home.closed:
             return []
         return [*dict.fromkeys(id for id in (*home.copies, home.moving) if id and id != home.node_id)]
 
     async def _run_sync_loop(self, name: str) -> None:
-        """Copy the volume again and again. A new node gets its copy at once, unless containers would stand still too often. One to
-        which the volume is to move does not wait for that."""
+        """Sync the volume periodically.
+
+        A new replica is synced as soon as the freeze budget allows. The destination of a move is synced immediately.
+        """
         nudge = self._sync_wakeups[name] = asyncio.Event()
         await self._wait_for_lease()
         while True:
@@ -339,7 +341,7 @@ class VolumeReplicator:
                 rest = _RETRY_DELAY
             elif home and others:
                 self._record_error(name, trouble := await self._try_sync(home, others))
-                rest = _RETRY_DELAY if trouble and moving else rest  # somebody waits for that
+                rest = _RETRY_DELAY if trouble and moving else rest  # a move is waiting
             due = began + max(rest, _SYNC_SPACING_FACTOR * (time.monotonic() - began))
             while (left := max(due, self._cooldown_until.get(name, 0.0)) - time.monotonic()) > 0:
                 await wait_event(left, nudge)
@@ -348,12 +350,10 @@ class VolumeReplicator:
                 if {*self._sync_destinations(home)} - {*others}:
                     due = 0.0
                 if home and home.moving and home.moving != moving:
-                    due = self._cooldown_until[name] = (
-                        0.0  # somebody waits for that, and its tasks stop soon in any case
-                    )
+                    due = self._cooldown_until[name] = 0.0  # a move is waiting, and the tasks stop soon anyway
 
     async def _try_sync(self, home: VolumeHome, others: Sequence[str]) -> str:
-        """Why not all of them have a new copy; "" where they do."""
+        """Sync the replicas. Return an error message, or "" if all of them were updated."""
         try:
             sent = await self._sync_replicas(home, others)
         except (ShoalError, OSError) as error:
@@ -367,7 +367,7 @@ class VolumeReplicator:
         self.changed.set()
 
     async def _clean_up(self) -> bool:
-        """Put away what is of earlier homes, and copies that are not wanted any more. True where something has to wait."""
+        """Demote volumes from earlier epochs and delete unneeded replicas. Return whether anything must be retried."""
         waits = False
         for name, home in self._placements.items():
             try:
@@ -384,7 +384,7 @@ class VolumeReplicator:
                 and name not in self._engine.volumes.epoch_records()
                 and self._replica_store.get(name) is None
             ):
-                self._engine.volumes.record_epoch(name, home.number)  # it was there before homes were
+                self._engine.volumes.record_epoch(name, home.number)  # the volume predates its placement
                 self.changed.set()
             return
         note = self._engine.volumes.epoch_records().get(name)
@@ -400,7 +400,7 @@ class VolumeReplicator:
                     self.changed.set()
 
     async def _demote(self, name: str, home: VolumeHome) -> None:
-        """The volume has another home now. Where that got all that is here, this is a copy; else nobody knows what it is good for."""
+        """Turn a former primary's volume into a replica if the new primary received all of its data. Otherwise, set it aside."""
         volumes = self._engine.volumes
         await release_volume(self._engine, name)
         given = volumes.epoch_records()[name].given
@@ -417,7 +417,7 @@ class VolumeReplicator:
         await self._replica_store.adopt_volume(name, kept, lambda place: volumes.move_out(name, place))
 
     async def _poll_sizes(self) -> None:
-        """Sizes of volumes that are at home here; a run tells those of volumes with copies."""
+        """Periodically measure the volumes that have no replicas. Syncs report the sizes of the others."""
         while True:
             for name, home in self._placements.items():
                 if home.node_id == self._node_id() and not self._sync_destinations(home) and self._volume_exists(name):

@@ -1,4 +1,4 @@
-"""The moment in which nobody writes to a volume: for its copies, and for its backups."""
+"""Quiesces a volume for replication and backups, by freezing its writers and running the user's hooks."""
 
 from __future__ import annotations
 
@@ -19,11 +19,10 @@ from worker.node.node import Engine
 
 @asynccontextmanager
 async def quiesced(engine: Engine, name: str) -> AsyncIterator[list[Container]]:
-    """Nobody writes to the volume while the block runs: who does is held still, and who would begin waits. Raises Unavailable."""
+    """Freeze the volume's writers and block new ones while the block runs. Yield the frozen containers. Raises Unavailable."""
     async with AsyncExitStack() as stack:
-        users = sorted(
-            find_writers(engine, name), key=lambda container: container.id
-        )  # one order, so that two copies never wait in a circle
+        # a fixed lock order prevents deadlocks
+        users = sorted(find_writers(engine, name), key=lambda container: container.id)
         for container in users:
             await stack.enter_async_context(container.lock)
         await stack.enter_async_context(engine.volumes.lock_volume(name))
@@ -42,7 +41,7 @@ async def quiesced(engine: Engine, name: str) -> AsyncIterator[list[Container]]:
 
 @asynccontextmanager
 async def copy_hooks(engine: Engine, spec: VolumeHomeSpec, tasks: Mapping[str, Task]) -> AsyncIterator[None]:
-    """Run the volume's `before` commands, then the block, then the `behind` commands even after a failure.
+    """Run the volume's pre-copy (`before`) hooks, then the block, then its post-copy (`behind`) hooks, even after a failure.
 
     `tasks` holds this node's tasks by ID. Raises Unavailable.
     """
@@ -93,12 +92,15 @@ async def _run_hooks(engine: Engine, commands: Sequence[tuple[Container, list[st
 
 
 async def release_volume(engine: Engine, name: str) -> None:
-    """Before the volume gets another name or place. A container needs it from its creation to the end of its run: one that never ran, as
-    that of a task that was ended while it waited, would keep it for good."""
+    """Release the holds of containers that were created but never started, so that the volume can be renamed or moved.
+
+    A container holds a volume from creation until it exits, so one whose task was canceled before it started would hold it
+    forever.
+    """
     for id in engine.volumes.users(name):
         try:
             container = engine.containers.get(id)
-        except NotFound:  # a copy or a backup uses it, or the container is gone by now
+        except NotFound:  # the holder is a sync, a backup or a deleted container
             continue
         if container.state.status == "created":
             async with container.lock:
@@ -107,13 +109,13 @@ async def release_volume(engine: Engine, name: str) -> None:
 
 
 def has_writer_since(engine: Engine, name: str, since: datetime) -> bool:
-    """Whether a container that may write to the volume runs, or has started since then."""
+    """Return whether a container with write access to the volume is running, or was started at or after `since`."""
     users = find_writers(engine, name)
     return any(user.running or (user.state.started_at is not None and user.state.started_at >= since) for user in users)
 
 
 def find_writers(engine: Engine, name: str) -> list[Container]:
-    """Containers that may write to the volume, whether they run or not; also those that have its folder by a bind."""
+    """Return all containers, running or not, with write access to the volume, including through a bind mount."""
     folder = engine.volumes.get(name).mountpoint
     return [
         container

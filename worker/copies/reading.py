@@ -1,4 +1,4 @@
-"""Copies that are read on this node, as they are saved: each stays as it is meanwhile, unless it has to become the volume."""
+"""Lets backups read local replicas. A replica stays locked while it is read, but promotion interrupts the reader."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class ReplicaReaders:
 
     @asynccontextmanager
     async def open(self, name: str, since: datetime) -> AsyncIterator[Path]:
-        """The copy's folder. Raises Unavailable where it is from before `since`, and out of the block when it is needed for more."""
+        """Lock the replica and yield its directory. Raises Unavailable if it is older than `since`, or if the read is interrupted."""
         async with self._replica_store.locks[name]:
             kept = await self._replica_store.prepare_for_sync(name)
             if kept is None or kept.taken < since:
@@ -36,7 +36,7 @@ class ReplicaReaders:
                 del self._cancel_scopes[name]
 
     def interrupt_unless(self, is_free: Callable[[str], bool]) -> None:
-        """Those that may not be read any more."""
+        """Interrupt the readers of every replica for which `is_free` returns False."""
         for name, limit in self._cancel_scopes.items():
             if not is_free(name) and not limit.expired():
                 limit.reschedule(asyncio.get_running_loop().time())

@@ -1,4 +1,4 @@
-"""What the home of a volume asks of a node with a copy, on the peer port. Only the node that the managers name as the home may."""
+"""Serves a replica node's side of the replication protocol on the peer port. Only the volume's assigned primary may call it."""
 
 from __future__ import annotations
 
@@ -23,17 +23,21 @@ REPLICATION_PATH = "/shoal/v1/copies/"
 _VOLUME_PATH = REPLICATION_PATH + "{name}"
 _SYNC_PATH = _VOLUME_PATH + "/{run:[0-9a-f]{16}}"
 _MAX_COMMIT_SIZE = 1 << 20  # bytes
-_ASSIGNMENT_WAIT_TIMEOUT = 2.0  # seconds in which the managers tell this node what the home knows already
+_ASSIGNMENT_WAIT_TIMEOUT = 2.0  # seconds to wait for a placement that the primary received first
 
 
 class ReplicaStateResponse(msgspec.Struct):
-    """`id`: of the state that a copy is in; "" where it is not complete."""
+    """Identifies the snapshot that a replica holds. `id` is "" if the replica is incomplete."""
 
     id: str
 
 
 class ReplicaReceiver:
-    """`home`: of the volume with this name whose copies are to be here; None where there is none. `told` fires when that may differ."""
+    """Handles sync requests from primaries.
+
+    `home` returns a volume's placement if this node should hold a replica of it, otherwise None. `told` fires when placements
+    change.
+    """
 
     def __init__(
         self,
@@ -56,17 +60,15 @@ class ReplicaReceiver:
         )
 
     def _authorize(self, request: web.Request, peer: Peer) -> str:
-        """The volume's name. Raises Forbidden."""
+        """Check that the caller is the primary, and return the volume name. Raises Forbidden."""
         name = request.match_info["name"]
         require_primary(name, self._get_placement(name), peer.node_id)
         if request.transport is not None and (connection := request.transport.get_extra_info("socket")) is not None:
-            enable_keepalive(
-                connection
-            )  # a home that loses its power within a request would keep the copy locked for hours
+            enable_keepalive(connection)  # keepalive: a primary that dies mid-request would hold the lock for hours
         return name
 
     async def _handle_state(self, request: web.Request, peer: Peer) -> web.Response:
-        """The first question of each run."""
+        """Return the replica's snapshot ID. This is the first request of every sync."""
         with suppress(TimeoutError):
             async with asyncio.timeout(_ASSIGNMENT_WAIT_TIMEOUT):
                 while (home := self._get_placement(request.match_info["name"])) is None or home.node_id != peer.node_id:
@@ -109,7 +111,7 @@ class ReplicaReceiver:
 
 
 def require_primary(name: str, home: VolumeHome | None, node_id: str) -> None:
-    """Raises Forbidden."""
+    """Raise Forbidden unless `home` names `node_id` as the volume's primary."""
     if home is None or home.node_id != node_id:
         raise Forbidden(
             f"node {node_id} cannot send a copy of volume {name} here: managers have not named it as the volume's home",

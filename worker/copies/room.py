@@ -1,4 +1,4 @@
-"""How much space this node has for copies of volumes, as the managers hear it: roughly, so that they seldom hear of it."""
+"""Reports the free space for replicas to the managers, with hysteresis so that updates are rare."""
 
 from __future__ import annotations
 
@@ -9,24 +9,24 @@ from pathlib import Path
 
 from worker.copies.steps import reserved_bytes
 
-MIN_REPORT_INTERVAL = 300.0  # seconds between two figures, unless the disk is full
-DISK_FULL_HOLD_TIME = 30.0  # seconds until a disk that was full may have room again
+MIN_REPORT_INTERVAL = 300.0  # minimum seconds between updates, unless the disk fills up
+DISK_FULL_HOLD_TIME = 30.0  # seconds before a full disk may be reported as having space
 
 
 def available_replica_space(folder: Path) -> int:
-    """Bytes that copies may take now."""
+    """Return the bytes that replicas may use: the free space minus the reserve."""
     found = os.statvfs(folder)
     return max(found.f_bavail * found.f_frsize - reserved_bytes(found), 0)
 
 
 class FreeSpaceReporter:
-    """`told` stays the same until the truth is a quarter less or an eighth more."""
+    """Smooths the free space reported by `look`. The value changes only when the actual one is 25% lower or 12.5% higher."""
 
     def __init__(self, look: Callable[[], int], clock: Callable[[], float] = time.monotonic) -> None:
         self._measure = look
         self._clock = clock
         self._reported_bytes = 0
-        self._next_report_time = 0.0  # from when on another figure may come
+        self._next_report_time = 0.0  # earliest time of the next update
 
     def report(self) -> int:
         now, at = self._measure(), self._clock()

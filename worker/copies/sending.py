@@ -1,10 +1,10 @@
-"""One run: nodes with copies of a volume get what they lack of its present state.
+"""Runs one sync, in which the primary sends each replica the changes that it is missing.
 
-First everything is compared and sent while containers go on writing. Then they stand still for the rest, which goes to the local disk
-alone. Where nobody wrote meanwhile, nobody has to stand still, and where nothing changed, nothing is sent.
+The first passes compare and send data while containers keep writing. The writers are then frozen for a final pass, which writes
+only to the local disk. The freeze is skipped if there were no concurrent writes, and no data is sent if nothing changed.
 
-    volumes/<volume>/lists/<id>    what the volume had in the state with this id (entries.py), for as long as a node has that state
-    volumes/<volume>/spool/        files of steps on their way
+    volumes/<volume>/lists/<id>    manifest of snapshot <id>, kept while any replica holds that snapshot
+    volumes/<volume>/spool/        segments waiting to be sent
 """
 
 from __future__ import annotations
@@ -41,18 +41,20 @@ from worker.node.node import Engine
 from worker.volumes.base import labels_for_replica
 
 MANIFESTS_DIR, SPOOL_DIR = "lists", "spool"
-_UNRELIABLE_MTIME_FILESYSTEMS = ("tmpfs", "ramfs")  # file systems where no write by mmap ever shows in a file's times
-_SHORT_PASS_DURATION = 1.0  # seconds of a pass after which the next one is the pause's
-_CONVERGENCE_RATIO = (
-    0.7  # a pass that takes more of the last one's time is the last that is made while containers go on
-)
-_MAX_LIVE_PASSES = 4  # that are made at most while they do
-_MAX_FROZEN_SPEEDUP = 2  # times the longest pause: a pass in a pause is faster, but not by more
+_UNRELIABLE_MTIME_FILESYSTEMS = ("tmpfs", "ramfs")  # mmap writes never update timestamps on these
+_SHORT_PASS_DURATION = 1.0  # seconds; a pass this short is followed by the final pass
+_CONVERGENCE_RATIO = 0.7  # live passes continue only while each takes less than this share of the previous one
+_MAX_LIVE_PASSES = 4
+# give up if a live pass exceeds this multiple of the freeze limit: a frozen pass is not that much faster
+_MAX_FROZEN_SPEEDUP = 2
 
 
 class SyncResult(NamedTuple):
-    """`taken`: the moment of which the copies are. `size`: bytes of the volume. `failed`: why by node. `before`: how the volume looked when
-    the run began."""
+    """Describes a finished sync.
+
+    `taken` is the snapshot time, `size` the volume's size in bytes, `failed` the errors by node ID, and `before` the volume's
+    signature when the sync started.
+    """
 
     taken: datetime
     size: int
@@ -61,8 +63,11 @@ class SyncResult(NamedTuple):
 
 
 class VolumeSync:
-    """One run for a volume whose home is here. `last`: the one before, where this daemon made it. `awaited`: services stand still until it
-    is over."""
+    """Performs one sync of a volume for which this node is the primary.
+
+    `last` is the result of the previous sync since the daemon started, if any. `awaited` means that services are down until it
+    finishes.
+    """
 
     def __init__(
         self,
@@ -86,14 +91,14 @@ class VolumeSync:
         self._data_dir = Path(info.mountpoint)
         self._labels = labels_for_replica(info)
         self._manifests_dir, self._spool_dir = self._data_dir.parent / MANIFESTS_DIR, self._data_dir.parent / SPOOL_DIR
-        self._snapshot_ids: dict[str, str] = {}  # of nodes' copies, by node
+        self._snapshot_ids: dict[str, str] = {}  # by node ID
         self._failed: dict[str, Exception] = {}
         self._pass_boundaries: list[int] = []
-        self.frozen_seconds = 0.0  # seconds for which containers stood still, also where that was in vain
-        self.hook_seconds = 0.0  # and those for which users' commands ran before the copy
+        self.frozen_seconds = 0.0  # counted even if the sync fails
+        self.hook_seconds = 0.0  # time spent in pre-copy hooks
 
     async def run(self) -> SyncResult:
-        """Raises ShoalError, OSError where nobody got anything."""
+        """Sync the replicas. Raises ShoalError or OSError if none of them was updated."""
         try:
             return await self._sync()
         except (aiohttp.ClientError, TimeoutError, ShoalError, ExceptionGroup) as error:
@@ -101,7 +106,7 @@ class VolumeSync:
             if any(not isinstance(cause, TRANSFER_ERRORS) for cause in causes):
                 raise
             if any(type(cause) is ShoalError for cause in causes):
-                await remove_tree(self._manifests_dir)  # one may be damaged: the next run compares all there is
+                await remove_tree(self._manifests_dir)  # a manifest may be corrupt: force a full comparison next time
             raise next(
                 (cause for cause in causes if isinstance(cause, ShoalError)), Unavailable(describe_errors(error))
             ) from None
@@ -146,7 +151,7 @@ class VolumeSync:
         return SyncResult(taken, seen.size, self._failed, before)
 
     def _is_unchanged(self, before: TreeSignature | None, since: int) -> bool:
-        """Commands that change the volume have to run in any case."""
+        """Return whether the scan can be skipped. It cannot if there is a pre-copy hook, because the hook may write to the volume."""
         same = self._previous_result is not None and before is not None and before == self._previous_result.before
         return same and before is not None and before.newest < since and not self._spec.before
 
@@ -154,7 +159,7 @@ class VolumeSync:
         return ReplicaMetadata(id=id, number=self._epoch, taken=taken, size=size, labels=dict(self._labels))
 
     async def _get_replica_manifest(self, node: ReplicaClient, key: bytes) -> Path | None:
-        """The list of what the node has."""
+        """Return the manifest of the node's replica, fetching it if it is not stored locally. Return None if the node fails."""
         try:
             self._snapshot_ids[node.id] = state = await node.get_snapshot_id()
             if state and (known := self._manifests_dir / state).exists():
@@ -167,7 +172,7 @@ class VolumeSync:
             return None
 
     async def _run_passes(self, look: ScannerProcess) -> tuple[datetime, PassResult]:
-        """When the volume was as the steps make it, and what the last pass saw."""
+        """Run all passes. Return the snapshot time and the result of the last pass."""
         taken, seen = await self._run_live_pass(look)
         if self._blocks_services and not has_writer_since(self._engine, self._name, taken):
             return taken, seen
@@ -214,7 +219,10 @@ class VolumeSync:
         return self._manifests_dir / f".pass{len(self._pass_boundaries)}"
 
     async def _commit(self, nodes: Sequence[ReplicaClient], kept: ReplicaMetadata) -> None:
-        """The list of the new state is there already: a node whose answer is lost may have that state."""
+        """Commit the snapshot on each node and prune old manifests.
+
+        The new manifest must already be stored, because a node whose response is lost may still have committed.
+        """
         for node in nodes:
             try:
                 await node.commit(kept.id, SyncCommit(kept=kept, passes=self._pass_boundaries))
@@ -229,7 +237,7 @@ class VolumeSync:
 
 
 def find_newest_manifest(lists: Path) -> Path | None:
-    """Any list will do to know what has not changed since; the newest one tells of the most."""
+    """Return the newest manifest. Any manifest can identify unchanged files, but the newest identifies the most."""
     return max(
         (one for one in lists.iterdir() if one.name[0] != "."), key=lambda one: one.stat().st_mtime, default=None
     )

@@ -1,11 +1,11 @@
-"""The copies that this node keeps of other nodes' volumes.
+"""Stores this node's replicas of other nodes' volumes.
 
-    volumes/.copies/<volume>/data/          the copy: a plain folder
-    volumes/.copies/<volume>/copy.json      of when it is; while there is none, the first copy is still on its way, and nobody may use it
-    volumes/.copies/<volume>/run-<id>/      what changes it next: files of steps, complete once commit.json is there
+    volumes/.copies/<volume>/data/        the replica, as a plain directory
+    volumes/.copies/<volume>/copy.json    snapshot metadata; the replica is incomplete and unusable without it
+    volumes/.copies/<volume>/run-<id>/    segments of the next sync, complete once commit.json exists
 
-So a copy is as it was or as it is to be, whatever is killed: a complete run is on disk before anything of it is done, and is done again
-after a crash. The first copy needs none of that.
+Updates are crash-atomic: a sync is fully on disk before any of it is applied, and is replayed after a crash. The initial sync has
+no previous snapshot to protect, so its segments are applied as they arrive.
 """
 
 from __future__ import annotations
@@ -38,8 +38,11 @@ log = structlog.get_logger()
 
 
 class ReplicaMetadata(msgspec.Struct, frozen=True, kw_only=True):
-    """Of which state a copy is. `id`: as the home called it. `number`: of the home. `taken`: when the volume was like that. `labels`: the
-    volume's own."""
+    """Identifies the snapshot that a replica holds.
+
+    `id` is the snapshot ID chosen by the primary, `number` is the primary's epoch, `taken` is the snapshot time, and `labels` are
+    the volume's labels.
+    """
 
     id: str
     number: int
@@ -49,28 +52,28 @@ class ReplicaMetadata(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SyncCommit(msgspec.Struct, frozen=True, kw_only=True):
-    """`passes`: the number of the last file of steps of each."""
+    """Completes a sync. `kept` describes the new snapshot, and `passes` lists the number of each pass's last segment."""
 
     kept: ReplicaMetadata
     passes: list[int]
 
 
 class ReplicaStore:
-    """`former`: a folder with older data of a volume, where there is one."""
+    """Manages the replicas on disk. `former` returns a directory with older data that can seed a volume's replica, if any."""
 
     def __init__(self, folder: Path, former: Callable[[str], Path | None] = lambda name: None) -> None:
         self._directory = folder
         self._find_seed_data = former
         self._replicas: dict[str, ReplicaMetadata | None] = {}
-        self._open_for_sync: set[str] = set()  # copies whose state the home knows: by that it makes the next run
-        self.locks = KeyedLocks()  # of all work on each copy
+        self._open_for_sync: set[str] = set()  # replicas whose state the primary has queried; only these accept a sync
+        self.locks = KeyedLocks()  # serialize work on each replica
 
     async def load(self) -> None:
         for place in [*self._directory.iterdir()] if self._directory.exists() else ():
             if place.name.startswith("."):
                 await remove_tree(place)
                 continue
-            if (moved := place / TRANSITION_DIR / "_data").exists():  # a crash came while one became the other
+            if (moved := place / TRANSITION_DIR / "_data").exists():  # crashed during a promotion or demotion
                 moved.rename(place / _DATA_DIR)
             await remove_tree(place / TRANSITION_DIR)
             if (place / _DATA_DIR).exists():
@@ -80,14 +83,17 @@ class ReplicaStore:
                 await remove_tree(place)
 
     def get_all(self) -> dict[str, ReplicaMetadata | None]:
-        """By volume; None for one that is not complete yet."""
+        """Return the metadata of all replicas by volume name, with None for incomplete ones."""
         return {**self._replicas}
 
     def get(self, name: str) -> ReplicaMetadata | None:
         return self._replicas.get(name)
 
     async def recover(self, name: str) -> ReplicaMetadata | None:
-        """What is kept, once a run that a crash interrupted is done. Call it, and all below, with the volume's lock."""
+        """Replay or discard interrupted syncs, and return the replica's metadata.
+
+        The caller must hold the volume's lock, for this method and for all that follow.
+        """
         for run in self._sync_dirs(name):
             if (run / _COMMIT_FILE).exists():
                 await self._apply_sync(name, run)
@@ -96,7 +102,7 @@ class ReplicaStore:
         return self.get(name)
 
     async def prepare_for_sync(self, name: str) -> ReplicaMetadata | None:
-        """The same for the volume's home. A run that cannot be done leaves a copy that is not complete: the home makes it so again."""
+        """Recover the replica and allow a new sync. If the replay fails, mark the replica incomplete so that the primary rebuilds it."""
         self._open_for_sync.add(name)
         try:
             return await self.recover(name)
@@ -110,7 +116,7 @@ class ReplicaStore:
             return None
 
     async def stream_manifest(self, name: str, key: bytes) -> AsyncGenerator[bytes, None]:
-        """The list (entries.py) of what is there, also of a copy that is not complete."""
+        """Scan the replica, even an incomplete one, and yield its manifest in chunks."""
         await self.recover(name)
         if name not in self._replicas:
             await self._seed_replica(name)
@@ -128,7 +134,7 @@ class ReplicaStore:
         listing.unlink()
 
     async def _seed_replica(self, name: str) -> None:
-        """With older data, where there is any and room for it: then only the difference has to travel."""
+        """Seed a new replica from older local data, if it exists and fits on the disk, so that only the difference is transferred."""
         data, former = self._ensure_replica_dir(name) / _DATA_DIR, self._find_seed_data(name)
         if former is None:
             return
@@ -156,7 +162,7 @@ class ReplicaStore:
                 await process.wait()
 
     async def add_segment(self, name: str, run: str, number: int, size: int, chunks: AsyncIterator[bytes]) -> None:
-        """Take a file of steps. Raises NoSpace."""
+        """Store a segment, or apply it immediately during the initial sync. Raises NoSpace."""
         place = self._ensure_replica_dir(name)
         folder = place / f"{_SYNC_DIR_PREFIX}{run}"
         if not folder.exists():
@@ -173,7 +179,7 @@ class ReplicaStore:
             part.unlink()
 
     async def commit(self, name: str, run: str, commit: SyncCommit) -> None:
-        """All of it has come. Raises NoSpace before anything of the copy is changed."""
+        """Apply a fully received sync. Raises NoSpace before modifying the replica."""
         place = self._ensure_replica_dir(name)
         folder = place / f"{_SYNC_DIR_PREFIX}{run}"
         if name not in self._open_for_sync or (commit.passes and commit.passes[-1] and not folder.exists()):
@@ -210,8 +216,11 @@ class ReplicaStore:
         self._replicas[name] = kept
 
     async def adopt_volume(self, name: str, kept: ReplicaMetadata, move: Callable[[Path], Awaitable[None]]) -> None:
-        """What was the volume is a copy now. `move` brings the volume's folder to a place. A copy that has begun to come goes on as it is,
-        since the home knows what that one has."""
+        """Turn a demoted volume into a replica. `move` moves the volume's directory to the given path.
+
+        If a replica already exists, it is kept and the volume's data is discarded, because the primary computes its changes
+        against that replica.
+        """
         is_known = name in self._replicas
         place = self._directory / (f".{hex_id()[:16]}" if is_known else name)
         place.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -225,7 +234,7 @@ class ReplicaStore:
         await remove_tree(place / TRANSITION_DIR)
 
     async def delete(self, name: str) -> None:
-        """Nobody wants it any more. Idempotent."""
+        """Delete the replica, if it exists."""
         if name in self._replicas:
             grave = self._directory / f".{hex_id()[:16]}"
             os.rename(self._directory / name, grave)
@@ -269,7 +278,7 @@ def _sync_filesystem(folder: Path) -> None:
 
 
 async def _receive_file(path: Path, size: int, chunks: AsyncIterator[bytes]) -> None:
-    """The file has its name once all of it is there. Raises Unavailable where it is not `size` bytes."""
+    """Write the chunks to a temporary file and rename it to `path`. Raises Unavailable unless exactly `size` bytes arrive."""
     aside = path.with_suffix(".new")
     file = os.open(aside, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     try:

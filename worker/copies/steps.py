@@ -1,5 +1,7 @@
-"""What makes one folder like another: steps in files of limited size. Each step says how something is to be, never how to change it, so
-all of them may be done again after a crash."""
+"""Defines replication steps, the operations that update a replica, and the size-limited segment files that carry them.
+
+Each step states a result instead of a relative change, so steps can be replayed after a crash.
+"""
 
 from __future__ import annotations
 
@@ -15,10 +17,10 @@ import msgspec
 from common.errors import NoSpace
 from worker.copies.entries import ManifestEntry
 
-SEGMENT_SIZE = 64 << 20  # bytes after which a new file begins
-MAX_PENDING_SEGMENTS = 4  # files that may wait to be sent before the writer waits, too
+SEGMENT_SIZE = 64 << 20  # bytes
+MAX_PENDING_SEGMENTS = 4  # backpressure limit for the writer
 _LENGTH = struct.Struct(">I")
-_DISK_RESERVE = 1 << 30  # bytes that stay free, or a twentieth of the disk
+_DISK_RESERVE = 1 << 30  # bytes kept free, capped at 5% of the disk
 _BACKPRESSURE_POLL_INTERVAL = 0.02
 
 
@@ -27,20 +29,20 @@ class Step(msgspec.Struct, frozen=True, array_like=True, tag=True):
 
 
 class Gone(Step, frozen=True, array_like=True):
-    """Nothing is at `path`."""
+    """Removes `path`."""
 
     path: bytes
 
 
 class Made(Step, frozen=True, array_like=True):
-    """Something of the entry's kind is there. `anew`: not what was there before, which other names may lead to."""
+    """Creates an object of the entry's type. `anew` forces a new inode, because the existing one may have other hard links."""
 
     entry: ManifestEntry
     anew: bool = False
 
 
 class Data(Step, frozen=True, array_like=True):
-    """So many bytes of the file follow this step."""
+    """Writes the `length` bytes that follow this step in the segment to `path`, at `offset`."""
 
     path: bytes
     offset: int
@@ -54,7 +56,7 @@ class Hole(Step, frozen=True, array_like=True):
 
 
 class Finished(Step, frozen=True, array_like=True):
-    """It has the entry's size, owner, mode, attributes and times."""
+    """Sets the entry's size, owner, mode, extended attributes and timestamps."""
 
     entry: ManifestEntry
 
@@ -63,9 +65,9 @@ AnyStep = Gone | Made | Data | Hole | Finished
 
 
 class SegmentWriter:
-    """Writes steps to the files 1, 2, … of a folder, and calls `ready` with the number of each one that is complete.
+    """Writes steps to segment files named 1, 2, … and calls `ready` with the number of each completed segment.
 
-    `patient`: wait while others are still to be sent.
+    While `backpressure` is set, it blocks when too many segments are waiting to be sent.
     """
 
     def __init__(self, folder: Path, ready: Callable[[int], None]) -> None:
@@ -92,7 +94,7 @@ class SegmentWriter:
             self.flush()
 
     def flush(self) -> None:
-        """Have the file that was begun complete."""
+        """Complete the current segment, if one is open."""
         if self._file is not None:
             self._file.close()
             self._file = None
@@ -109,7 +111,7 @@ class SegmentWriter:
 
 
 def require_free_space(folder: Path, size: int = 0, what: str = "a copy of the volume") -> None:
-    """Raises NoSpace where so many bytes more would take the last of the disk: that is for services."""
+    """Raise NoSpace if writing `size` more bytes would use the disk space reserved for services."""
     found = os.statvfs(folder)
     free = found.f_bavail * found.f_frsize
     if free - size < reserved_bytes(found):
@@ -117,12 +119,12 @@ def require_free_space(folder: Path, size: int = 0, what: str = "a copy of the v
 
 
 def reserved_bytes(disk: os.statvfs_result) -> int:
-    """Bytes that copies leave free."""
+    """Return the number of bytes that replication must leave free."""
     return min(_DISK_RESERVE, disk.f_blocks * disk.f_frsize // 20)
 
 
 def read_steps(path: Path) -> Iterator[tuple[AnyStep, BinaryIO]]:
-    """Each step, with the file at the bytes that follow it: who reads has to take them."""
+    """Yield each step with the file positioned at its payload, which the caller must consume."""
     decoder = msgspec.msgpack.Decoder(AnyStep)
     with path.open("rb", buffering=1 << 20) as file:
         while head := file.read(_LENGTH.size):

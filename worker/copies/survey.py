@@ -1,8 +1,8 @@
-"""Looks through a folder that others may be writing to: lists what is there, and writes the steps that make other folders like it.
+"""Scans a volume that may be changing, writes its manifest, and emits the steps that bring the replicas up to date.
 
-Times of files do not tell all changes: a write by mmap to a page that is still dirty leaves the time as it is. So the file system is synced
-before a pass, and the next pass reads each file again that has a time since then. Where nothing is ever synced, as on tmpfs, or where the
-clock was set meanwhile, all files are read again.
+Timestamps do not reveal every change: an mmap write to a page that is already dirty leaves them untouched. The file system is
+therefore synced before a pass, and the next pass rereads every file with a later timestamp. All files are reread on file systems
+without writeback, such as tmpfs, and after the system clock has been stepped.
 """
 
 from __future__ import annotations
@@ -31,14 +31,17 @@ from worker.copies.walk import ScanSource, WalkEntry
 from worker.runtime.syscalls import syncfs
 
 _READ_SIZE = 64 * BLOCK_SIZE
-_TIMESTAMP_SLACK_NS = 10**9  # ns by which the times of files may lie behind the clock
-_CLOCK_STEP_THRESHOLD_NS = 10**8  # ns by which two clocks may differ at the end of a pass without one having been set
-_FILE_REPLACED_ERRNOS = (errno.ENOENT, errno.ELOOP, errno.ENXIO, errno.EINVAL)  # errors for what is no file any more
+_TIMESTAMP_SLACK_NS = 10**9  # ns by which file timestamps may lag the clock
+_CLOCK_STEP_THRESHOLD_NS = 10**8  # ns of drift during a pass that count as a clock step
+_FILE_REPLACED_ERRNOS = (errno.ENOENT, errno.ELOOP, errno.ENXIO, errno.EINVAL)  # the file was removed or replaced
 
 
 class ScanResult(NamedTuple):
-    """`steps`: how many make the others like this folder. `still`: it was like that at one moment, the pass's beginning. `size`: bytes of
-    all files."""
+    """Summarizes a pass.
+
+    `steps` is the number of steps emitted, and `size` the total file size in bytes. `still` means that nothing changed during the
+    pass, so it is a consistent snapshot of its start time.
+    """
 
     steps: int
     still: bool
@@ -47,29 +50,29 @@ class ScanResult(NamedTuple):
 
 
 class VolumeScanner:
-    """One pass. `known`: what an earlier one listed here. `others`: lists of the folders that are to become like this one."""
+    """Performs one pass. `known` is the volume's previous manifest, and `others` are the replicas' manifests."""
 
     def __init__(self, source: ScanSource, known: Path | None, others: Sequence[Path], spool: SegmentWriter) -> None:
         self._source = source
         self._previous_manifest = ManifestReader(known)
         self._replica_manifests = [ManifestReader(other) for other in others if other != known]
-        self._replica_has_previous = known in others  # the others have what was known here, or some have
+        self._replica_has_previous = known in others  # at least one replica matches `known`
         self._segments = spool
         self._since = 0
         self._is_consistent = True
         self._size = 0
         self._buffer = memoryview(bytearray(_READ_SIZE))
-        self._hardlink_sources: dict[tuple[int, int], bytes] = {}  # paths of files with several names
-        self._recreated_files: set[bytes] = set()  # those of them that are not the others' old files any more
-        self._directory_stack: list[
-            tuple[ManifestEntry, bool]
-        ] = []  # the folders on the way here, and whether they differ
-        self._dirty_directories: set[bytes] = set()  # those in which something differs
+        self._hardlink_sources: dict[tuple[int, int], bytes] = {}  # first path, by device and inode
+        self._recreated_files: set[bytes] = set()  # files whose hard links must be recreated
+        self._directory_stack: list[tuple[ManifestEntry, bool]] = []  # ancestors, and whether their metadata differs
+        self._dirty_directories: set[bytes] = set()  # directories with a changed child
         self._last_removed_path = b""
 
     def run(self, new: Path, key: bytes, *, sync: int | None = None, timeless: bool = False) -> ScanResult:
-        """Writes the list `new`, up to `close`. `sync`: a descriptor on the file system, to be synced first. `timeless`: that one does not
-        tell of writes by files' times."""
+        """Scan the source and write the manifest `new`, which `close` then finalizes.
+
+        `sync` is a descriptor whose file system is synced first. `timeless` means that its timestamps do not reveal all writes.
+        """
         began, ahead, steps = time.monotonic(), _wall_clock_offset(), self._segments.step_count
         self._since = self._previous_manifest.since
         if sync is not None:
@@ -89,7 +92,7 @@ class VolumeScanner:
         return ScanResult(self._segments.step_count - steps, self._is_consistent, self._size, time.monotonic() - began)
 
     def close(self) -> None:
-        """The list is there, and on disk."""
+        """Finalize the manifest and flush it to disk."""
         self._manifest_writer.close(self._since)
 
     def _mark_inconsistent(self) -> None:
@@ -121,7 +124,7 @@ class VolumeScanner:
             and self._replica_has_previous
             and not (self._replica_manifests or first or entry.is_directory)
         ):
-            return entry  # as for nearly all files in nearly all passes
+            return entry  # fast path for unchanged files
         is_file = entry.is_file if entry is not None else not first and _is_regular_file(found)
         if is_file and (
             entry is None or any(not their or their.marks != entry.marks or their.first for their in theirs)
@@ -142,7 +145,7 @@ class VolumeScanner:
         return same and known.changed < self._previous_manifest.since
 
     def _find_hardlink_source(self, found: WalkEntry, known: ManifestEntry | None) -> bytes:
-        """The path by which the walk met the same file before."""
+        """Return the path at which the walk first saw this inode, or b"" if this is the first."""
         if found.status is None:
             return known.first if known is not None else b""
         if found.status.st_nlink == 1 or not _is_regular_file(found):
@@ -150,10 +153,10 @@ class VolumeScanner:
         first = self._hardlink_sources.setdefault((found.status.st_dev, found.status.st_ino), found.path)
         return first if first != found.path else b""
 
-    # -- what the others lack
+    # -- comparison with the replicas
 
     def _advance_manifests(self, path: bytes | None) -> tuple[ManifestEntry | None, list[ManifestEntry | None]]:
-        """What was known at `path`, and what each of the others has there. What they have before it is not here any more."""
+        """Return the previous entry for `path` and each replica's entry. Emit removals for the replica entries that were skipped."""
         passed, known = self._previous_manifest.advance_to(path)
         theirs = []
         if self._replica_has_previous:
@@ -180,7 +183,7 @@ class VolumeScanner:
         self._segments.add(Made(_strip_manifest_fields(entry), anew))
 
     def _diff_metadata(self, entry: ManifestEntry, theirs: Sequence[ManifestEntry | None]) -> None:
-        """Of anything but a folder or the content of a file."""
+        """Emit the steps for a link, a special file, or a regular file whose content is unchanged."""
         if (
             any(their is None or _immutable_attributes(their) != _immutable_attributes(entry) for their in theirs)
             or entry.first in self._recreated_files
@@ -199,7 +202,7 @@ class VolumeScanner:
         )
 
     def _leave_directories(self, path: bytes | None) -> None:
-        """Finish the folders that `path` is not in: what is made in one changes its time."""
+        """Set the metadata of each directory that the walk has left. This comes last because creating a child changes the mtime."""
         while self._directory_stack and (path is None or not _is_beneath(path, self._directory_stack[-1][0].path)):
             entry, differs = self._directory_stack.pop()
             if differs or entry.path in self._dirty_directories:
@@ -226,7 +229,7 @@ class VolumeScanner:
             os.close(file)
 
     def _diff_content(self, file: int, entry: ManifestEntry, theirs: Sequence[bytes]) -> ManifestEntry:
-        """The entry with its marks, and as long as what was read."""
+        """Emit the blocks that differ. Return the entry with its fingerprints and the size that was actually read."""
         found, position = bytearray(), 0
         sparse = os.fstat(file).st_blocks * 512 < entry.size
         while position < entry.size:
@@ -258,7 +261,7 @@ class VolumeScanner:
     def _emit_changed_blocks(
         self, path: bytes, position: int, length: int, marks: bytes, theirs: Sequence[bytes], view: memoryview
     ) -> None:
-        """The blocks that another one has not got, neighbours as one step."""
+        """Emit the blocks that any replica lacks, merging adjacent blocks into one step."""
         if all(their == marks for their in theirs):
             return
         begin, kind = 0, None
@@ -281,7 +284,7 @@ def _is_regular_file(found: WalkEntry) -> bool:
 
 
 def _wall_clock_offset() -> int:
-    """By how much the clock is ahead of one that nobody sets."""
+    """Return the wall clock's offset from CLOCK_BOOTTIME in ns. It changes when the clock is stepped."""
     return time.time_ns() - time.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
 
@@ -290,7 +293,7 @@ def _strip_manifest_fields(entry: ManifestEntry) -> ManifestEntry:
 
 
 def _immutable_attributes(entry: ManifestEntry) -> tuple[object, ...]:
-    """What cannot be changed of a thing that is there."""
+    """Return the attributes that cannot be changed without recreating the object."""
     return entry.file_type, entry.first, entry.target, entry.device
 
 
@@ -299,12 +302,12 @@ def _is_beneath(path: bytes, folder: bytes) -> bool:
 
 
 def _slice_fingerprints(marks: bytes, begin: int, length: int) -> bytes:
-    """What is behind a file's end is as a hole."""
+    """Return a slice of the fingerprints, treating blocks past the end of the file as holes."""
     return marks[begin : begin + length].ljust(length, b"\0")
 
 
 def _hole_length(file: int, position: int, size: int) -> int:
-    """How many bytes of whole blocks from `position` on are in a hole."""
+    """Return the length of the hole at `position`, rounded down to whole blocks unless it extends to the end of the file."""
     try:
         data = os.lseek(file, position, os.SEEK_DATA)
     except OSError as error:

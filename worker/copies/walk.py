@@ -1,6 +1,6 @@
-"""A walk through a folder that others may be changing: links are never followed, and what is mounted inside is left out, as are sockets.
+"""Walks a directory tree that may be changing. The walk never follows symlinks, does not enter mounts, and skips sockets.
 
-`Live` is the folder itself; `Clones` (clones.py) is what it was in a pause.
+`LiveTree` reads the directory itself, and `ReflinkSnapshot` (worker/copies/clones.py) reads a point-in-time capture of it.
 """
 
 from __future__ import annotations
@@ -15,13 +15,16 @@ from typing import NamedTuple, Protocol
 from worker.copies.entries import ManifestEntry
 
 _NO_XATTR_ERRNOS = (errno.ENOTSUP, errno.ENODATA, errno.ENOENT, errno.ENOTDIR)
-SELINUX_XATTR = "security.selinux"  # each node labels its volumes itself
+SELINUX_XATTR = "security.selinux"  # not replicated: each node labels its own volumes
 READ_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOATIME | os.O_CLOEXEC
 _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class WalkEntry(NamedTuple):
-    """`folder`: a descriptor of the one that it is in, until the walk goes on. `status` is None for what is as it was known."""
+    """Describes one walked path.
+
+    `folder` is a descriptor of its parent, valid until the walk advances. `status` is None if the path is known to be unchanged.
+    """
 
     path: bytes
     name: bytes
@@ -31,17 +34,17 @@ class WalkEntry(NamedTuple):
 
 class ScanSource(Protocol):
     def walk(self, moved: Callable[[], None]) -> Iterator[WalkEntry]:
-        """In the order of lists (entries.py). `moved` is called where something comes or goes meanwhile."""
+        """Yield all paths in manifest order. Call `moved` if one is added or removed during the walk."""
 
     def read_entry(self, found: WalkEntry) -> ManifestEntry:
-        """All but a file's content. Raises OSError where it went meanwhile."""
+        """Return the metadata of a path, without fingerprints. Raises OSError if it no longer exists."""
 
     def open(self, found: WalkEntry) -> tuple[int, ManifestEntry]:
-        """A descriptor for its content, and the same as of that moment."""
+        """Return a descriptor for the file's content, and its metadata as of that moment."""
 
 
 class LiveTree:
-    """`top`: a descriptor of the folder."""
+    """Reads directly from the directory descriptor `top`."""
 
     def __init__(self, top: int) -> None:
         self._root_fd = top
@@ -66,7 +69,7 @@ class LiveTree:
 
 
 def walk_tree(top: int, moved: Callable[[], None]) -> Iterator[WalkEntry]:
-    """See Source."""
+    """Walk the tree under the directory descriptor `top`. See ScanSource.walk."""
     status = os.fstat(top)
     yield WalkEntry(b"", b".", top, status)
     above = [(b"", top, iter(_list_sorted(top, status, moved)))]
@@ -84,7 +87,7 @@ def walk_tree(top: int, moved: Callable[[], None]) -> Iterator[WalkEntry]:
             elif not stat.S_ISSOCK(there.st_mode):
                 yield WalkEntry(path + name, name, folder, there)
                 if stat.S_ISDIR(there.st_mode) and there.st_dev == status.st_dev:
-                    with suppress(OSError):  # it went, or is another thing by now
+                    with suppress(OSError):  # removed or replaced since the stat
                         inner = os.open(name, _DIRECTORY_FLAGS, dir_fd=folder)
                         above.append((path + name + b"/", inner, iter(_list_sorted(inner, there, moved))))
     finally:

@@ -1,4 +1,4 @@
-"""The daemon's side of the process that reads and writes volumes' files (child.py)."""
+"""Starts and controls the child process that reads and writes volume files (worker/copies/child.py)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _MAX_LINE_SIZE = 1 << 18
 
 
 class PassResult(NamedTuple):
-    """What a pass found: see survey.Seen. `parts`: how many files of steps there are by now."""
+    """Extends the scanner's ScanResult with `parts`, the number of segments written so far."""
 
     steps: int
     still: bool
@@ -30,20 +30,20 @@ class PassResult(NamedTuple):
 
 
 class ScannerProcess:
-    """A process that looks through a volume, once for each `begin` and `end`. `part` is called with the number of each file of steps."""
+    """Controls a scanner process, which runs one pass per `start_pass` and `finish_pass`. `part` receives each segment number."""
 
     def __init__(self, process: Process, part: Callable[[int], None]) -> None:
         self._process = process
         self._on_segment_ready = part
 
     async def start_pass(self, new: Path, *, urgent: bool = False) -> None:
-        """Return as soon as the volume may be written to again. `urgent`: nobody writes to it until then."""
+        """Start a pass, and return as soon as it no longer needs the volume. `urgent` means that writers are frozen until then."""
         assert self._process.stdin is not None
         self._process.stdin.write(json.dumps({"new": str(new), "urgent": urgent}).encode() + b"\n")
         await self._wait_for_response("free")
 
     async def finish_pass(self) -> PassResult:
-        """Return once `new` is the list of what is there."""
+        """Wait until the pass's manifest is complete, and return the result."""
         seen = PassResult(**await self._wait_for_response("seen"))
         await self._wait_for_response("ok")
         return seen
@@ -71,7 +71,10 @@ async def start_scanner(
     timeless: bool,
     awaited: bool = False,
 ) -> AsyncIterator[ScannerProcess]:
-    """See survey.Survey. `room`: an empty folder, which gets the files of steps in PARTS. Raises ShoalError, NoSpace."""
+    """Start a scanner process; see VolumeScanner. Raises ShoalError or NoSpace.
+
+    `room` is an empty scratch directory. Segments are written to its SEGMENTS_DIR subdirectory.
+    """
     job = {"folder": str(folder), "known": known and str(known), "others": [*map(str, others)], "room": str(room)}
     async with _spawn_child(
         {"do": "survey", **job, "key": key.hex(), "timeless": timeless, "awaited": awaited}
@@ -80,7 +83,7 @@ async def start_scanner(
 
 
 async def run_child_job(do: str, **job: Any) -> None:
-    """A job with one answer. Raises ShoalError, NoSpace."""
+    """Run a job that produces a single response. Raises ShoalError or NoSpace."""
     async with _spawn_child({"do": do, **job}) as process:
         parse_job_result(json.dumps(await _read_response(process)).encode())
 
@@ -109,5 +112,5 @@ async def _spawn_child(job: dict[str, Any]) -> AsyncIterator[Process]:
         reaping = asyncio.create_task(process.communicate())
         try:
             await asyncio.shield(reaping)
-        finally:  # a cancellation must not leave the process and its pipes behind
+        finally:  # cancellation must not leak the process or its pipes
             await reaping

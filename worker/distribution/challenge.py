@@ -1,4 +1,4 @@
-"""The WWW-Authenticate header of registries, taken apart (RFC 9110, 11.6.1)."""
+"""Parses the WWW-Authenticate headers that registries send (RFC 9110, 11.6.1)."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ _FIELD = re.compile(r'[\s,]*(\w+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,"]+))')
 
 
 class AuthChallenge(NamedTuple):
-    """`scheme` in lower case."""
+    """Represents one authentication challenge. `scheme` is lowercase."""
 
     scheme: str
     fields: Mapping[str, str]
 
 
 def parse_challenges(headers: Sequence[str]) -> list[AuthChallenge]:
-    """All challenges, in order; what cannot be understood ends its header."""
+    """Return all challenges in order. Parsing of a header stops at the first malformed part."""
     found = []
     for text in headers:
         position = 0
@@ -34,7 +34,7 @@ def parse_challenges(headers: Sequence[str]) -> list[AuthChallenge]:
 
 
 def choose_challenge(challenges: Sequence[AuthChallenge]) -> AuthChallenge | None:
-    """Bearer before Basic; None where neither is offered."""
+    """Return the Bearer challenge if there is one, otherwise the Basic challenge, otherwise None."""
     for scheme in ("bearer", "basic"):
         for challenge in challenges:
             if challenge.scheme == scheme and (scheme == "basic" or "realm" in challenge.fields):

@@ -1,4 +1,4 @@
-"""What users of stacks make this node ask registries for: it goes out of the machine, or to a registry of it that an admin named."""
+"""Prevents registry requests made for non-admin users from reaching this node's own addresses, unless an admin has listed the registry."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ _task_confined: ContextVar[bool] = ContextVar("wanted", default=False)
 
 
 class LocalAddressError(OSError):
-    """It is this node's."""
+    """The destination is one of this node's own addresses."""
 
 
 def is_confined() -> bool:
-    """Whether such a user asks, or a task of his; or who may only look."""
+    """Return whether the current request is for a user with the deploy or view role, or for a confined task."""
     return _task_confined.get() or caller.current().role in (DEPLOY, VIEW)
 
 
 @contextmanager
 def task_confinement(*, confined: bool) -> Iterator[None]:
-    """What is done inside is for a task; `confined`: such a user's."""
+    """Set whether registry requests in the block are made for a confined user's task."""
     token = _task_confined.set(confined)
     try:
         yield
@@ -36,7 +36,7 @@ def task_confinement(*, confined: bool) -> Iterator[None]:
 
 
 def external_socket_factory(address: tuple[Any, ...]) -> socket.socket:
-    """A socket for a connection, as aiohttp asks for it: by now a name means an address. Raises OwnAddress."""
+    """Create a socket for aiohttp, checking the address after DNS resolution. Raises LocalAddressError."""
     family, kind, protocol, _, place = address
     if is_local_address(str(place[0])):
         raise LocalAddressError(

@@ -1,4 +1,4 @@
-"""Credentials for registries, as clients send them: X-Registry-Auth, X-Registry-Config, and the body of POST /auth."""
+"""Parses registry credentials from X-Registry-Auth, X-Registry-Config and the body of POST /auth."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ T = TypeVar("T")
 
 
 class Credentials(EngineSpec, frozen=True, kw_only=True):
-    """One account; its names are in lower case on the wire."""
+    """Holds the credentials for one registry. Field names are lowercase on the wire."""
 
     username: str = ""
     password: str = ""
-    auth: str = ""  # base64 of "username:password", where the client leaves it so
+    auth: str = ""  # base64 of "username:password", sent by some clients instead
     email: str = ""
     server_address: str = field(default="", name="serveraddress")
     identity_token: str = field(default="", name="identitytoken")
@@ -34,7 +34,7 @@ ANONYMOUS = Credentials()
 
 
 def credentials_from_headers(headers: Mapping[str, str], domain: str) -> Credentials:
-    """The credentials that a request brings for a registry; NOBODY where it brings none, or none that can be read."""
+    """Return the request's credentials for a registry, or ANONYMOUS if they are missing or unreadable."""
     if text := headers.get(AUTH_HEADER):
         return _expand_auth(parse_header(text, Credentials))
     if text := headers.get(CONFIG_HEADER):
@@ -47,8 +47,11 @@ def credentials_from_headers(headers: Mapping[str, str], domain: str) -> Credent
 
 
 async def try_credentials(accounts: Iterable[Credentials], attempt: Callable[[Credentials], Awaitable[T]]) -> T:
-    """What comes of the attempt with the first account that the registry takes, or without any: an account that has expired is in the way
-    of no public image. Raises what it raised with the last account."""
+    """Call `attempt` with each set of credentials until the registry accepts one, then fall back to anonymous access.
+
+    The fallback keeps expired credentials from blocking a public image. If it is denied too, raise the error for the last
+    credentials.
+    """
     refused: PullDenied | None = None
     for account in dict.fromkeys(account for account in accounts if account != ANONYMOUS):
         try:
@@ -62,13 +65,13 @@ async def try_credentials(accounts: Iterable[Credentials], attempt: Callable[[Cr
 
 
 def encode_auth_header(account: Credentials) -> str:
-    """The value of X-Registry-Auth, as clients send it."""
+    """Encode credentials as an X-Registry-Auth value."""
     known = {name.replace("_", ""): value for name, value in msgspec.structs.asdict(account).items() if value}
     return encode_header(known)
 
 
 def _expand_auth(given: Credentials) -> Credentials:
-    """With name and password also where only `auth` has them."""
+    """Fill in the username and password from `auth` if only that field is set."""
     if given.username or not given.auth:
         return given
     try:

@@ -1,4 +1,4 @@
-"""Pull, push and all else that asks registries: the one object of a node that the API and the tasks use."""
+"""Provides the node's single entry point for pull, push and other registry operations."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ from worker.images.store import LocalImages
 from worker.node.refusal import RegistryError, pull_error
 from worker.sharing.sharing import BlobSharing
 
-_DESCRIBE_TIMEOUT = 3.0  # seconds that clients wait for a registry whose image is here anyway
-_UNRESPONSIVE_BACKOFF = 3.0, 30.0  # seconds that nobody waits for one that gave no answer: at first, at most
+_DESCRIBE_TIMEOUT = 3.0  # seconds; applies only if the image exists locally
+_UNRESPONSIVE_BACKOFF = 3.0, 30.0  # initial and maximum seconds to skip an unresponsive registry
 
 
 class Distribution:
-    """Keeps no connection while nothing goes on."""
+    """Performs registry operations. No connections stay open while it is idle."""
 
     def __init__(
         self,
@@ -44,7 +44,7 @@ class Distribution:
     ) -> None:
         self._images = images
         self._cluster_registry = own
-        self._unresponsive: dict[str, tuple[float, Backoff]] = {}  # registry → until when nobody waits for it
+        self._unresponsive: dict[str, tuple[float, Backoff]] = {}  # registry → (skip until, backoff)
         self._transport = RegistryTransport(settings)
         self._puller = Puller(images, self._transport, sharing or BlobSharing(settings, images.components), own)
         self._pusher = Pusher(images, self._transport, own)
@@ -52,7 +52,7 @@ class Distribution:
     def pull(
         self, reference: Reference, credentials: Credentials = ANONYMOUS, *, platform: str = "", every_tag: bool = False
     ) -> AsyncGenerator[ProgressMessage, None]:
-        """Pull, giving Docker's messages; leaving early cancels, and what came stays for the next time."""
+        """Pull an image, yielding Docker's progress messages. Closing the generator cancels the pull, which can resume later."""
         return stream_progress(
             lambda progress: self._puller.pull(reference, credentials, progress, platform=platform, every_tag=every_tag)
         )
@@ -60,7 +60,7 @@ class Distribution:
     async def pull_quietly(
         self, reference: Reference, credentials: Credentials = ANONYMOUS, *, platform: str = ""
     ) -> None:
-        """Pull, without messages."""
+        """Pull an image and discard the progress messages."""
         async with aclosing(self.pull(reference, credentials, platform=platform)) as messages:
             async for _ in messages:
                 pass
@@ -68,9 +68,9 @@ class Distribution:
     def push(
         self, reference: Reference, credentials: Credentials, platform: Platform | None = None
     ) -> AsyncGenerator[ProgressMessage, None]:
-        """Push one tag, or all of the repository's where the reference has none. Raises NotFound at once.
+        """Push one tag, or every tag of the repository if the reference has none.
 
-        With a `platform` images for another one are not pushed.
+        Raises NotFound immediately if a tag is missing or its image does not match `platform`.
         """
         tags = self._images.components.catalog.repository_tags(reference.familiar_name)
         if not tags:
@@ -88,10 +88,10 @@ class Distribution:
         return stream_progress(lambda progress: self._pusher.push(chosen, credentials, progress))
 
     async def describe(self, reference: Reference, credentials: Credentials) -> dict[str, Any]:
-        """GET /distribution/{name}/json: what a reference means at its registry, with its platforms.
+        """Return the descriptor and platforms of a reference at its registry, for GET /distribution/{name}/json.
 
-        Clients ask this for each service. Where the image is here anyway they need not wait long for a registry that is away; the
-        cluster's own is never away.
+        Clients call this for every service, so if the image exists locally, an unresponsive registry gets a short timeout and a
+        backoff. The cluster's own registry is exempt.
         """
         reference = reference.with_default_tag()
         domain = reference.domain

@@ -1,4 +1,4 @@
-"""Where a registry is spoken to: its addresses, mirrors, which may lack TLS, and its certificates. Opens no connection."""
+"""Determines a registry's endpoints, mirrors and TLS settings, without opening connections."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from common.settings import Settings
 
 
 class RegistryEndpoint(NamedTuple):
-    """`url` without a slash at its end; `verify`: its certificate must be good."""
+    """Identifies a registry base URL, with no trailing slash. `verify` enables certificate verification."""
 
     url: str
     verify: bool
@@ -29,13 +29,13 @@ class RegistryEndpoint(NamedTuple):
 
 
 def registry_host(address: str) -> str:
-    """Where the registry is that people write as `address`: its host, with the port."""
+    """Return the host and port to contact for a user-supplied registry address."""
     registry = registry_domain(address)
     return DOCKER_HUB_HOST if registry == DEFAULT_DOMAIN else registry
 
 
 def registry_endpoints(domain: str, settings: Settings, *, push: bool = False) -> list[RegistryEndpoint]:
-    """In the order in which they are tried; nothing is pushed to a mirror."""
+    """Return the endpoints in the order to try them. Mirrors are skipped for pushes."""
     first = () if push else _mirror_endpoints(domain, settings)
     return [*first, *_direct_endpoints(registry_host(domain), settings.insecure_registries)]
 
@@ -56,13 +56,13 @@ def _direct_endpoints(host: str, insecure: Sequence[str]) -> Iterator[RegistryEn
 
 
 def is_insecure(host: str, insecure: Sequence[str]) -> bool:
-    """Loopback addresses, and what the settings name."""
+    """Return whether the host is a loopback address or is listed in insecure-registries."""
     name = _strip_port(host)
     return name == "localhost" or is_listed_insecure(host, insecure) or bool((at := _parse_ip(name)) and at.is_loopback)
 
 
 def is_listed_insecure(host: str, insecure: Sequence[str]) -> bool:
-    """By a host, an address with port, or a network."""
+    """Return whether `insecure` lists the host by name, by name and port, or by CIDR range."""
     name = _strip_port(host)
     address = _parse_ip(name)
     return (
@@ -93,7 +93,10 @@ def _insecure_networks(insecure: Sequence[str]) -> Iterator[ipaddress.IPv4Networ
 
 
 def ssl_context_for(endpoint: RegistryEndpoint, folder: Path) -> ssl.SSLContext | Literal[False]:
-    """What aiohttp verifies it by. `folder`/HOST:PORT may hold *.crt (CAs) and NAME.cert with NAME.key (our own)."""
+    """Return aiohttp's `ssl` argument for an endpoint.
+
+    `folder`/HOST:PORT may contain CA certificates (*.crt) and client certificates (NAME.cert with NAME.key).
+    """
     own = _certificate_dir(endpoint, folder)
     if not own.is_dir():
         return trust.system_client_context() if endpoint.verify else False
@@ -114,12 +117,12 @@ def ssl_context_for(endpoint: RegistryEndpoint, folder: Path) -> ssl.SSLContext 
 
 
 def _certificate_dir(endpoint: RegistryEndpoint, folder: Path) -> Path:
-    """That of a registry at HTTPS's own port is called with or without the port."""
+    """Return the endpoint's certificate directory. For port 443, its name may omit the port."""
     bare = endpoint.host.removesuffix(":443")
     found = (folder / name for name in (endpoint.host, bare, f"{bare}:443"))
     return next(filter(Path.is_dir, found), folder / endpoint.host)
 
 
 def has_client_certificate(endpoint: RegistryEndpoint, folder: Path) -> bool:
-    """Whether the registry is shown a certificate of ours."""
+    """Return whether a client certificate is configured for the registry."""
     return any(_certificate_dir(endpoint, folder).glob("*.cert"))

@@ -1,4 +1,4 @@
-"""One layer of a pull: downloaded and extracted at the same time. Pulls that need the same blob join here."""
+"""Downloads and extracts a layer concurrently. Pulls that need the same blob share one download."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from worker.sharing.part import PartialBlob
 from worker.sharing.sharing import BlobSharing
 from worker.sharing.supply import ClusterBlobSource
 
-MAX_EXTRA_EXTRACTIONS = 2  # layers that may be on their way to their files beside those that are downloaded
+MAX_EXTRA_EXTRACTIONS = 2  # layers that may be extracting in addition to those downloading
 
 
 class LayerPuller:
-    """For all pulls of a store: so many layers at a time, and none of them twice.
+    """Limits and deduplicates layer downloads across all pulls of a store.
 
-    While the last bytes of some are extracted others download already: the link is not idle meanwhile.
+    The next downloads start while earlier layers finish extracting, which keeps the network busy.
     """
 
     def __init__(self, parts: ImageComponents, sharing: BlobSharing) -> None:
@@ -46,7 +46,7 @@ class LayerPuller:
         diff_id: str,
         progress: ProgressReporter,
     ) -> Layer:
-        """The layer with its blob, pinned by `hold`. Raises ShoalError."""
+        """Return the layer, pinned with its blob in `hold`. Raises ShoalError."""
         name = short_digest(descriptor.digest)
         hold.add(chain, descriptor.digest)
         if chain in self._components.layers:
@@ -67,7 +67,7 @@ class LayerPuller:
             return self._components.layers.get(chain)
 
     async def _create_layer(self, one: _LayerJob) -> None:
-        """What turns out to be damaged is fetched once more from its beginning, where it is from before or from other nodes."""
+        """Create the layer. A corrupt blob is downloaded again from scratch if it was resumed or came from other nodes."""
         if one.digest in self._components.blobs:
             await one.extract_stored()
             return
@@ -82,7 +82,7 @@ class LayerPuller:
                 raise
 
     async def _attempt_download(self, one: _LayerJob, part: PartialBlob, supply: ClusterBlobSource) -> bool:
-        """False where the part is to be fetched anew."""
+        """Download and extract once. Return False if the download must restart from the beginning."""
         try:
             await one.fetch_and_extract(part, supply)
         except NoSpace:
@@ -100,7 +100,7 @@ class LayerPuller:
 
 
 class _LayerJob:
-    """What is needed for one layer."""
+    """Holds the state for pulling one layer."""
 
     def __init__(
         self,
@@ -124,7 +124,7 @@ class _LayerJob:
         self._download_slots = downloads
 
     async def extract_stored(self) -> None:
-        """Its blob is here already, for another layer below."""
+        """Extract a blob that is already stored because another chain uses it."""
         file = self._components.blobs.path(self.digest)
         size = file.stat().st_size
 
@@ -136,7 +136,7 @@ class _LayerJob:
         )
 
     async def fetch_and_extract(self, part: PartialBlob, supply: ClusterBlobSource) -> None:
-        """Raises the first error of both."""
+        """Download and extract concurrently, raising the first error from either."""
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._fetch(part, supply))
@@ -159,7 +159,7 @@ class _LayerJob:
 
 
 def _first_error(errors: BaseExceptionGroup[BaseException]) -> BaseException:
-    """A child that refuses the bytes knows better than the download that ends with it."""
+    """Return the first error, so that an extraction failure is reported rather than the download it aborts."""
     return next(leaf_exceptions(errors))
 
 

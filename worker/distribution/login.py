@@ -1,4 +1,4 @@
-"""Checking an account at its registry, for POST /auth (`docker login`): by name and password, or by an identity token."""
+"""Verifies a password or identity token with a registry, for POST /auth (`docker login`)."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ _DENIED_STATUSES = (401, 403)
 
 
 async def verify_login(credentials: Credentials, settings: Settings) -> str:
-    """Return when the registry accepts the account; an identity token, where the registry gives one to keep for the password.
+    """Verify the credentials and return an identity token to store instead of the password, or "" if the registry issues none.
 
-    Raises Unauthorized, Unavailable, InvalidArgument, Unsupported.
+    Raises Unauthorized, Unavailable, InvalidArgument and Unsupported.
     """
     if credentials.registry_token:
         raise Unsupported("logging in with a registry token is not supported: use a user name and a password")

@@ -1,4 +1,4 @@
-"""Media types of the OCI image and Docker's version 2 schema 2, and what is taken for which."""
+"""Defines and groups the media types of OCI images and Docker's image manifest v2, schema 2."""
 
 from __future__ import annotations
 

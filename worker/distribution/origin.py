@@ -1,4 +1,4 @@
-"""Where one pull's content comes from: the registry, which is asked first who may have it, and the cluster's other nodes."""
+"""Fetches the content of one pull from other cluster nodes or from the registry. Only the registry can authorize access."""
 
 from __future__ import annotations
 
@@ -25,23 +25,29 @@ from worker.sharing.supply import BlobRequest, ClusterBlobSource, Upstream
 
 
 class ClusterRegistry(Protocol):
-    """The registry that this node serves itself: what it has, other nodes have, and it must not be asked for what it would ask for."""
+    """Gives direct access to the cluster registry that this node serves.
+
+    Pulls from it bypass HTTP for blobs, because the registry would have to fetch the same blob that the pull is waiting for.
+    """
 
     def serves_domain(self, domain: str) -> bool: ...
 
     def upstream(self, repository: str) -> Upstream:
-        """Where a blob of a repository comes from that no node is known to have by chance."""
+        """Return the source of a repository's blobs that no node has in its shared cache."""
 
     async def add_local_blob(self, repository: str, digest: str, size: int) -> bool:
-        """Put a blob of this node's store into a repository, without sending it; False where that is not how it gets there."""
+        """Add a locally stored blob to a repository without uploading it. Return False if it must be uploaded instead."""
 
     async def has_blob(self, digest: str) -> bool:
-        """Whether the cluster has it for one of its repositories. Raises Unavailable."""
+        """Return whether any repository of the cluster registry holds this digest. Raises Unavailable."""
 
 
 class PullSource:
-    """`proved`: the registry has shown this pull its manifest, so what that names may be had, also if it is private. `public`: it
-    would have shown it to anybody. Usable inside `open()`."""
+    """Supplies the manifests and blobs of one pull. Use it inside `open()`.
+
+    `authorized` is set once the registry has served the manifest to this pull, which permits fetching its private blobs from
+    other nodes.
+    """
 
     def __init__(
         self,
@@ -54,7 +60,7 @@ class PullSource:
     ) -> None:
         self.reference = reference
         self.authorized = False
-        self._private = False  # a manifest was here already that not everybody may have
+        self._private = False  # a private manifest came from this node or a peer
         self._sharing = sharing
         self._transport = transport
         self._credentials = credentials
@@ -71,7 +77,7 @@ class PullSource:
             yield
 
     async def repository(self) -> RepositoryClient:
-        """Opened by the first who needs it: what the cluster has costs no question. Raises what open_repository does."""
+        """Return the repository, opened lazily so that cluster content needs no registry request. Raises the errors of open_repository."""
         async with self._open_lock:
             if self._repository is None:
                 opened = open_repository(self._transport, self.reference, self._credentials)
@@ -80,20 +86,19 @@ class PullSource:
 
     @property
     def is_public(self) -> bool:
-        """Without the registry's word only other nodes have given something, and they give only what is public."""
+        """Return whether the content needs no credentials. Until the registry is contacted, peers supply only public content."""
         return not self._private and (self._repository is None or self._repository.is_anonymous)
 
     async def is_in_cluster_registry(self, digest: str) -> bool:
-        """Whether it is of the cluster's registry, where it may be another stack's. Raises Unavailable."""
+        """Return whether the cluster registry holds this digest, possibly for another stack. Raises Unavailable."""
         return self._cluster_registry is not None and await self._cluster_registry.has_blob(digest)
 
     def blob_source(self, digest: str) -> ClusterBlobSource:
-        """Where a blob comes from."""
         want = BlobRequest(digest, proved=self.authorized, public=self.is_public)
         return self._sharing.blob_source(want, self._upstream())
 
     async def fetch_blob(self, hold: PinSet, descriptor: Descriptor) -> bytes:
-        """A small blob, from then on in the store."""
+        """Fetch a small blob into the store and return its content."""
         want = BlobRequest(descriptor.digest, proved=self.authorized, public=self.is_public)
         path = await self._sharing.ensure_blob(hold, want, descriptor.size, self._upstream())
         return await asyncio.to_thread(path.read_bytes)
@@ -106,7 +111,7 @@ class PullSource:
         )
 
     async def fetch_manifest(self, hold: PinSet, name: str) -> FetchedManifest:
-        """What a tag or digest names, from then on in the store. A tag's meaning is the registry's alone to say."""
+        """Fetch a manifest into the store by tag or digest. Only the registry may resolve a tag."""
         if ":" not in name and self._sharing.connected:
             repository = await self.repository()
             name = await repository.resolve_digest(name) or name
@@ -119,7 +124,7 @@ class PullSource:
         return found
 
     async def _manifest_from_cluster(self, hold: PinSet, digest: str) -> bytes:
-        """The manifest, where this node or another one has it; else nothing."""
+        """Return the manifest from this node or a peer, or b"" if none has it."""
         with suppress(NotFound, Unavailable):
             want = BlobRequest(digest, proved=self.authorized, public=self.is_public, joins=False)
             path = await self._sharing.ensure_blob(hold, want)
@@ -129,7 +134,7 @@ class PullSource:
 
 
 class _RegistryUpstream:
-    """One blob at its registry: an Upstream (worker/sharing/supply.py)."""
+    """Implements `Upstream` for one blob in a remote registry."""
 
     def __init__(self, origin: PullSource) -> None:
         self._origin = origin
@@ -145,14 +150,14 @@ class _RegistryUpstream:
 
     async def handle_failure(self, error: Exception, *, progressed: bool) -> None:
         if self._attempts is None:
-            raise error  # it was not even reached
+            raise error  # the repository could not be opened
         if progressed:
             self._attempts.record_progress()
         await self._attempts.wait_or_raise(error)
 
 
 def _response_offset(answer: aiohttp.ClientResponse, offset: int) -> int:
-    """Where the answer begins in the blob."""
+    """Return the blob offset at which the response body starts."""
     if answer.status != 206:
         return 0
     text = answer.headers.get("Content-Range", "").removeprefix("bytes ").partition("-")[0]
@@ -160,7 +165,7 @@ def _response_offset(answer: aiohttp.ClientResponse, offset: int) -> int:
 
 
 def _media_type(data: bytes) -> str:
-    """A manifest's own word for what it is, which not all have."""
+    """Return the manifest's declared media type, or infer it if the field is missing."""
     try:
         raw = msgspec.json.decode(data, type=dict[str, Any])
     except msgspec.MsgspecError as error:

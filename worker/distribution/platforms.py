@@ -1,4 +1,4 @@
-"""Platforms ("linux/arm64/v8") as images name them and users ask for them: parsed, completed, and chosen from an index."""
+"""Parses and normalizes platforms such as "linux/arm64/v8", and selects the best match from an image index."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ _ARCHITECTURE_ALIASES = {
 _OTHER_ARCHITECTURES = ("mips", "mips64", "mips64le", "mipsle", "ppc64", "ppc64le", "riscv64", "s390x", "wasm")
 _OS_ALIASES = {"macos": "darwin"}
 _OPERATING_SYSTEMS = ("darwin", "freebsd", "linux", "windows")
-_DEFAULT_VARIANTS = {"amd64": "v1", "arm64": "v8.0", "arm": "v7"}  # what is meant where an image or a user names none
+_DEFAULT_VARIANTS = {"amd64": "v1", "arm64": "v8.0", "arm": "v7"}  # used if an image or user specifies none
 _STRIP_SEPARATORS = str.maketrans("", "", "-_.")
 _LOWEST_RANK = 99
 _MIN_ARM_VERSION = 5
-_MAX_VARIANT_LENGTH = 4  # characters of a variant that can mean a number
+_MAX_VARIANT_LENGTH = 4  # longer variants are not parsed as versions
 
 
 class Platform(msgspec.Struct, frozen=True, kw_only=True):
-    """As an index's entry has it; empty texts where it says nothing."""
+    """Represents the platform of an index entry. Unspecified fields are empty."""
 
     os: str = ""
     architecture: str = ""
@@ -37,7 +37,7 @@ class Platform(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_platform(text: str) -> Platform:
-    """What a user asks for: os, architecture or os/architecture[/variant]. Raises InvalidArgument."""
+    """Parse `os`, `architecture` or `os/architecture[/variant]`. Raises InvalidArgument."""
     parts = text.lower().split("/")
     if len(parts) > 3:
         raise InvalidArgument(f"invalid platform {text!r}: it looks like linux/amd64 or linux/arm/v7")
@@ -67,7 +67,7 @@ def host_platform() -> Platform:
 
 
 def best_platform_index(wanted: Platform, offered: Sequence[Platform]) -> int:
-    """The number of the best offer. Raises NotFound with Docker's sentence."""
+    """Return the index of the best match in `offered`. Raises NotFound with Docker's message."""
     ranks = [rank_platform(wanted, offer) for offer in offered]
     best = min((found for found in ranks if found is not None), default=None)
     if best is None:
@@ -80,7 +80,7 @@ def best_platform_index(wanted: Platform, offered: Sequence[Platform]) -> int:
 
 
 def rank_platform(wanted: Platform, offer: Platform) -> int | None:
-    """0 the best; None where it does not fit. An image that says nothing of its platform is taken where no other one fits."""
+    """Return a rank (0 is best), or None if incompatible. An image that declares no platform ranks last."""
     if not (offer.os or offer.architecture):
         return _LOWEST_RANK
     if (offer.os or "linux") != wanted.os:
@@ -91,14 +91,14 @@ def rank_platform(wanted: Platform, offer: Platform) -> int | None:
 
 
 def _normalize_variant(platform: Platform) -> str:
-    """ "v3", "v8.2"; a variant without a letter counts as one with it."""
+    """Normalize the variant to a form such as "v3" or "v8.2"."""
     text = platform.variant.lower() or _DEFAULT_VARIANTS.get(platform.architecture, "")
     text = f"v{text}" if text[:1].isdecimal() else text
     return f"{text}.0" if platform.architecture == "arm64" and "." not in text else text
 
 
 def _compatible_variants(architecture: str, variant: str) -> list[tuple[str, str]]:
-    """Whose programs a machine runs, best first: a processor those of older ones too, but not of newer ones."""
+    """Return the (architecture, variant) pairs that a CPU can run, best first: its own and older ones."""
     major, _, minor = variant.removeprefix("v").partition(".")
     same = [(architecture, variant)]
     if not (major.isdecimal() and f"0{minor}".isdecimal()) or len(variant) > _MAX_VARIANT_LENGTH:
@@ -110,7 +110,7 @@ def _compatible_variants(architecture: str, variant: str) -> list[tuple[str, str
         return [*same, *(("arm", f"v{one}") for one in older if one >= _MIN_ARM_VERSION)]
     if architecture == "arm64":
         minors = [f"v{major}.{one}" for one in range(int(minor), -1, -1)]
-        if major == "9":  # it has what 8.5 has, and so on
+        if major == "9":  # v9.x includes v8.(x+5)
             minors += [f"v8.{one}" for one in range(int(minor) + 5, -1, -1)]
         return [*(("arm64", one) for one in minors), *_compatible_variants("arm", "v8")]
     return same
@@ -121,7 +121,7 @@ def platform_of(image: ImageConfig) -> Platform:
 
 
 def matches_any_platform(image: ImageConfig, wanted: Iterable[Platform]) -> bool:
-    """Whether the image runs on one of these platforms."""
+    """Return whether the image runs on any of these platforms."""
     return not image.architecture or any(rank_platform(one, platform_of(image)) is not None for one in wanted)
 
 

@@ -1,4 +1,4 @@
-"""What a transfer tells while it goes on: Docker's progress messages, as data, the latest of each layer for slow readers."""
+"""Reports transfer progress as Docker's JSON messages. Slow readers get only the latest byte count for each layer."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from contextlib import suppress
 from typing import Any
 
 ProgressMessage = dict[str, Any]
-_UPDATE_INTERVAL = 0.1  # seconds between two figures of one layer
+_UPDATE_INTERVAL = 0.1  # minimum seconds between byte counts for one layer
 
 
 class ProgressReporter:
-    """Statuses are all kept; figures (`progressDetail`) only as far as somebody reads them."""
+    """Queues progress messages. Status messages are always kept; unread byte counts (`progressDetail`) are overwritten."""
 
     def __init__(self) -> None:
         self._pending: dict[object, ProgressMessage] = {}
@@ -26,7 +26,7 @@ class ProgressReporter:
         self._put(object(), message)
 
     def report_layer_status(self, status: str, id: str) -> None:
-        """A layer's new status; figures of its last one that nobody read are out of date."""
+        """Report a layer's new status and discard its unread byte count, which is now stale."""
         self._pending.pop(id, None)
         self._last_update_time.pop(id, None)
         self.report_status(status, id, progressDetail={})
@@ -41,12 +41,12 @@ class ProgressReporter:
         self._put(object(), {"progressDetail": {}, "aux": value})
 
     def put(self, message: ProgressMessage) -> None:
-        """A message of somebody else's."""
+        """Queue a preformatted message."""
         self._put(object(), message)
 
     @property
     def pending_count(self) -> int:
-        """How many messages nobody has read yet."""
+        """Return the number of unread messages."""
         return len(self._pending)
 
     def _put(self, key: object, message: ProgressMessage) -> None:
@@ -69,7 +69,7 @@ class ProgressReporter:
 
 
 async def stream_progress(work: Callable[[ProgressReporter], Awaitable[None]]) -> AsyncGenerator[ProgressMessage, None]:
-    """Do the work and give its messages; leaving early cancels it. Raises what the work raises."""
+    """Run `work`, yield its messages and propagate its errors. Closing the generator cancels it."""
     progress = ProgressReporter()
 
     async def run() -> None:
@@ -90,13 +90,13 @@ async def stream_progress(work: Callable[[ProgressReporter], Awaitable[None]]) -
 
 
 def progress_message(status: str, id: str, current: int, total: int) -> ProgressMessage:
-    """How far a transfer is: in bytes, and as the text that many clients print."""
+    """Build a progress message with byte counts and the text bar that many clients print."""
     detail = {"current": current, "total": total}
     return {"status": status, "progressDetail": detail, "progress": _format_bar(current, total), "id": id}
 
 
 def _format_bar(current: int, total: int) -> str:
-    """The bar that clients print as it is: "[=====>     ]  1.2MB/5MB"."""
+    """Format a progress bar such as "[=====>     ]  1.2MB/5MB"."""
     if total <= 0:
         return _format_size(current)
     filled = min(50, 50 * current // total)

@@ -1,4 +1,4 @@
-"""`docker pull`: from a reference to an image of the store. Every manifest, config and layer is verified before it is used."""
+"""Implements `docker pull`. Every manifest, config and layer is verified before use."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class ImageIndex(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True)
 class ResolvedManifest:
-    """What a reference means: `digest` of what it names (an index, or the image's manifest), and the image's own manifest."""
+    """Holds a resolved reference: the `digest` it points to (an index or a manifest) and the selected image manifest."""
 
     digest: str
     manifest: FetchedManifest
@@ -99,7 +99,7 @@ class Puller:
 
 
 class _ImagePull:
-    """One image on its way."""
+    """Pulls one image."""
 
     def __init__(
         self, images: LocalImages, layers: LayerPuller, origin: PullSource, progress: ProgressReporter
@@ -138,8 +138,11 @@ class _ImagePull:
             return None
 
     async def _check_digest_access(self) -> None:
-        """A manifest that is here may be another repository's: the registry knows, if it can be asked. For users of stacks it has to be,
-        unless the cluster's registry has no such manifest. Raises Refusal, Unavailable."""
+        """Confirm with the registry that the digest belongs to this repository, since a cached manifest may be another's.
+
+        An unreachable registry is tolerated, unless the user is confined and the cluster registry holds the manifest. Raises
+        Refusal and Unavailable.
+        """
         digest, confined = self._reference.digest, is_confined()
         if not digest or not (confined or digest in self._components.blobs):
             return
@@ -151,7 +154,7 @@ class _ImagePull:
                 raise
 
     async def _digest_if_up_to_date(self, before: StoredImage | None, wanted: Platform | None) -> str:
-        """The digest, where the image is here as the registry has it: asked by HEAD, which costs no pull from a quota."""
+        """Return the digest if the local image is up to date, otherwise "". Uses HEAD, which does not count toward pull quotas."""
         if before is None or not matches_platform(before, wanted or platforms.host_platform()):
             return ""
         name = self._reference.digest or self._reference.tag
@@ -186,7 +189,7 @@ class _ImagePull:
     async def _pull_layers(
         self, hold: PinSet, manifest: Manifest, diff_ids: list[str], chains: list[str], image: str
     ) -> list[Layer]:
-        """All at once; what is wrong with one ends the others. What cannot become right another time leaves nothing."""
+        """Pull all layers concurrently; one failure cancels the rest. A permanent failure releases the lease on partial data."""
         parents = ["", *chains][:-1]
         try:
             async with asyncio.TaskGroup() as group:
@@ -225,7 +228,7 @@ class _ImagePull:
 
 
 async def resolve_manifest(origin: PullSource, hold: PinSet, wanted: Platform | None) -> ResolvedManifest:
-    """The image's manifest behind a tag or digest, by way of an index where there is one."""
+    """Resolve a tag or digest to an image manifest, following indexes."""
     top = found = await origin.fetch_manifest(hold, origin.reference.digest or origin.reference.tag)
     for _ in range(4):
         if found.media_type not in INDEX_TYPES:
@@ -248,7 +251,7 @@ def parse_image_index(found: FetchedManifest) -> ImageIndex:
 
 
 def parse_image_manifest(found: FetchedManifest) -> Manifest:
-    """Raises Unsupported for what is no image, InvalidArgument for what is none at all."""
+    """Parse and validate an image manifest. Raises Unsupported for other artifacts and InvalidArgument if it is malformed."""
     if found.media_type in DOCKER_SCHEMA1:
         raise Unsupported(
             "the registry has the image only as a manifest of Docker's schema 1, which is not supported any more: push the image again"
@@ -281,5 +284,5 @@ def _digest_reference(reference: Reference, digest: str) -> Reference:
 
 
 def matches_platform(stored: StoredImage, wanted: Platform) -> bool:
-    """Whether the image runs where `wanted` is asked for."""
+    """Return whether the image runs on the platform `wanted`."""
     return platforms.matches_any_platform(stored.config, [wanted])

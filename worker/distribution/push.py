@@ -1,4 +1,4 @@
-"""`docker push`: an image's blobs, then its manifest under a tag. What the registry has already is not sent."""
+"""Implements `docker push`: uploads the blobs that the registry lacks, then the manifest under a tag."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Pusher:
         self._cluster_registry = own
 
     async def push(self, references: list[Reference], credentials: Credentials, progress: ProgressReporter) -> None:
-        """Push images by tags of one repository, which are all in the store. Raises ShoalError."""
+        """Push local images by their tags, which must all be in one repository. Raises ShoalError."""
         name = references[0].name
         progress.report_status(f"The push refers to repository [{name}]")
         try:
@@ -82,12 +82,12 @@ class _ImagePush:
                 try:
                     await self._push_manifest(reference)
                     break
-                except RegistryError as refusal:  # the registry may have collected just now what no manifest named yet
+                except RegistryError as refusal:  # the registry may have just garbage collected the blobs
                     if refusal.code != "MANIFEST_BLOB_UNKNOWN" or tries + 1 == _MAX_MANIFEST_ATTEMPTS:
                         raise
 
     async def _push_blobs(self, layers: Iterable[tuple[Descriptor, str]]) -> None:
-        """Layers with their names, and the config."""
+        """Push the layers, given as (descriptor, display name), and then the config."""
         try:
             async with asyncio.TaskGroup() as group:
                 for layer, name in layers:
@@ -102,14 +102,14 @@ class _ImagePush:
         url = f"{self._repository.base_url}/manifests/{reference.tag}"
         await self._repository.request_with_retry("PUT", url, data=data, headers=headers)
         digest, size = self._stored.record.manifest, len(data)
-        if self._stored.id in self._components.catalog:  # else somebody has removed it meanwhile
+        if self._stored.id in self._components.catalog:  # it may have been removed concurrently
             self._components.catalog.tag(reference._replace(tag="", digest=digest), self._stored.id)
         self._images.publish_event("push", self._stored.id, reference.familiar)
         self._progress.report_status(f"{reference.tag}: digest: {digest} size: {size}")
         self._progress.report_aux({"Tag": reference.tag, "Digest": digest, "Size": size})
 
     async def _push_blob(self, blob: Descriptor, name: str) -> None:
-        """`name` is what the progress calls it; empty for what has none."""
+        """Push one blob. `name` identifies it in progress messages; an empty name suppresses them."""
         async with self._slots:
             if await self._exists_in_registry(blob.digest):
                 self._report_status("Layer already exists", name)
@@ -126,7 +126,7 @@ class _ImagePush:
             self._report_status("Pushed", name)
 
     def _blob_size(self, blob: Descriptor) -> int:
-        """Raises NotFound where its bytes are not here."""
+        """Return the blob's size. Raises NotFound if it is not stored locally."""
         try:
             return self._components.blobs.path(blob.digest).stat().st_size
         except FileNotFoundError:
@@ -146,7 +146,7 @@ class _ImagePush:
         return True
 
     def _mount_sources(self, digest: str) -> list[Reference]:
-        """Other repositories of this registry from or to which images with this blob went."""
+        """Return other repositories on this registry that an image with this blob was pulled from or pushed to."""
         target, found = self._repository.reference, dict[str, Reference]()
         for stored in self._components.catalog:
             if any(layer.digest == digest for layer in stored.manifest.layers):
@@ -161,7 +161,7 @@ class _ImagePush:
         try:
             answer = await self._repository.request_with_retry("POST", url, scope=scope)
         except (RegistryError, ShoalError):
-            return False  # no access there: the bytes go the long way
+            return False  # no access to the source; upload the blob instead
         if answer.status == 202:
             await self._cancel_upload(_upload_location(answer))
         return answer.status == 201
@@ -170,10 +170,10 @@ class _ImagePush:
         try:
             await self._repository.request_with_retry("DELETE", str(place))
         except (RegistryError, ShoalError):
-            return  # the registry forgets it by itself
+            return  # the registry will expire the upload
 
     async def _upload(self, blob: Descriptor, name: str) -> None:
-        """In one piece; begun anew where the connection breaks."""
+        """Upload the blob in a single request, restarting if the connection fails."""
         file = self._components.blobs.path(blob.digest)
         attempts = RetryState(self._repository.endpoint.host)
         while True:
@@ -190,7 +190,7 @@ class _ImagePush:
             except (RegistryError, *NETWORK_ERRORS) as error:
                 await attempts.wait_or_raise(error)
                 if await self._exists_in_registry(blob.digest):
-                    return  # only the answer was lost
+                    return  # only the response was lost
 
     async def _stream_blob(self, file: Path, name: str, total: int) -> AsyncIterator[bytes]:
         done = 0
@@ -203,5 +203,5 @@ class _ImagePush:
 
 
 def _upload_location(answer: RegistryResponse) -> URL:
-    """Where an upload that has begun goes on."""
+    """Return the URL of the upload session that a response started."""
     return answer.url.join(URL(answer.headers.get("Location", ""), encoded=True))

@@ -1,4 +1,4 @@
-"""One repository of a registry, as one operation speaks to it: authenticated requests, tried again where that may help."""
+"""Sends authenticated requests to one repository of a registry, and retries transient failures."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ from worker.distribution.transport import NETWORK_ERRORS, EndpointClient, Regist
 from worker.images.config import digest_of
 from worker.node.refusal import RegistryError
 
-MAX_JSON_BYTES = 8 << 20  # bytes of a manifest, config or list
+MAX_JSON_BYTES = 8 << 20  # limit for a manifest, config or list
 _CHUNK_SIZE = 1 << 18
 
 
 class RegistryResponse(NamedTuple):
-    """`url`: where it came from, after redirects."""
+    """Holds a fully read response. `url` is the final URL after redirects."""
 
     url: URL
     status: int
@@ -38,7 +38,7 @@ class RegistryResponse(NamedTuple):
 
 
 class FetchedManifest(NamedTuple):
-    """A manifest: verified bytes, their media type and digest."""
+    """Holds a manifest's verified bytes, media type and digest."""
 
     data: bytes
     media_type: str
@@ -46,7 +46,7 @@ class FetchedManifest(NamedTuple):
 
 
 class RepositoryClient:
-    """`actions` is what is wanted of it: "pull" or "pull,push"; `also` names a further repository to read from."""
+    """Makes the requests of one operation on a repository. `actions` is the access to request: "pull" or "pull,push"."""
 
     def __init__(
         self, wire: EndpointClient, reference: Reference, credentials: Credentials, actions: str = "pull"
@@ -61,13 +61,15 @@ class RepositoryClient:
 
     @property
     def is_anonymous(self) -> bool:
-        """Whether the registry has given all that it gave without asking who wants it."""
+        """Return whether every request so far was made without credentials or a client certificate."""
         return not self._authorizer.sent_credentials and not self._client.uses_client_certificate
 
     async def send(self, method: str, url: str, *, scope: str = "", **options: Any) -> aiohttp.ClientResponse:
-        """One request, with its authentication. Raises Refusal for 4xx and 5xx. The caller closes the answer. `data` may be a
-        function that begins a body: a token may have expired, and the request is sent again with another. Another host, to which a
-        registry may send uploads, is not told who asks."""
+        """Send one authenticated request. The caller closes the response. Raises Refusal for 4xx and 5xx.
+
+        `data` may be a function that creates the body, because the request is resent if the token has expired. Credentials are
+        never sent to other hosts, such as upload locations.
+        """
         scope, ours = scope or self.scope, URL(url, encoded=True).origin() == self._origin
         for last in (False, True):
             header = self._authorizer.header(scope) if ours else ""
@@ -92,7 +94,7 @@ class RepositoryClient:
         raise AssertionError("unreachable")
 
     async def request_with_retry(self, method: str, url: str, **options: Any) -> RegistryResponse:
-        """A request with a short answer, tried again while its failure may pass. Raises Refusal, Unavailable."""
+        """Send a request and read its small response, retrying transient failures. Raises Refusal and Unavailable."""
         attempts = RetryState(self.endpoint.host)
         while True:
             try:
@@ -102,7 +104,7 @@ class RepositoryClient:
                 await attempts.wait_or_raise(error)
 
     async def fetch_manifest(self, name: str) -> FetchedManifest:
-        """By tag or digest; what is asked by digest is that. Raises Refusal, InvalidArgument."""
+        """Fetch a manifest by tag or digest, verifying the digest if one was given. Raises Refusal and InvalidArgument."""
         answer = await self.request_with_retry(
             "GET", f"{self.base_url}/manifests/{name}", headers={"Accept": MANIFEST_ACCEPT}
         )
@@ -112,8 +114,10 @@ class RepositoryClient:
         return FetchedManifest(answer.body, answer.headers.get("Content-Type", "").split(";")[0].strip(), digest)
 
     async def resolve_digest(self, name: str) -> str:
-        """What the registry says that a tag means now, without reading it; empty where it does not say. Some registries know no
-        HEAD, and a refusal of it has no reason: then the manifest is read."""
+        """Resolve a tag to its current digest with HEAD, or return "" if the registry does not report one.
+
+        If HEAD is refused, fall back to GET: some registries do not support HEAD, and its errors have no body to explain them.
+        """
         try:
             answer = await self.request_with_retry(
                 "HEAD", f"{self.base_url}/manifests/{name}", headers={"Accept": MANIFEST_ACCEPT}
@@ -123,7 +127,7 @@ class RepositoryClient:
         return answer.headers.get("Docker-Content-Digest", "")
 
     async def fetch_small_blob(self, digest: str) -> bytes:
-        """A verified blob of a few kilobytes, as a config."""
+        """Fetch and verify a small blob, such as a config."""
         answer = await self.request_with_retry("GET", f"{self.base_url}/blobs/{digest}")
         if (found := digest_of(answer.body)) != digest:
             raise InvalidArgument(
@@ -132,7 +136,7 @@ class RepositoryClient:
         return answer.body
 
     async def list_tags(self) -> list[str]:
-        """All tags, page by page."""
+        """Return all tags, following pagination."""
         import msgspec
 
         url, found = f"{self.base_url}/tags/list?n=1000", list[str]()
@@ -149,7 +153,7 @@ class RepositoryClient:
 
 
 async def _read_small_body(answer: aiohttp.ClientResponse) -> bytes:
-    """A short one: empty after HEAD, whatever length is told. Raises TooLarge."""
+    """Read a small body, which is empty after HEAD regardless of Content-Length. Raises TooLarge."""
     body = b""
     async for chunk in answer.content.iter_chunked(_CHUNK_SIZE):
         body += chunk
@@ -159,7 +163,7 @@ async def _read_small_body(answer: aiohttp.ClientResponse) -> bytes:
 
 
 class RetryState:
-    """Counts failures, waits after each that may pass, and raises the others. `reached`: the registry was there a moment ago."""
+    """Applies exponential backoff to transient failures and raises the others. `reached` means that the registry responded recently."""
 
     def __init__(self, host: str, *, reached: bool = False) -> None:
         self._host = host
@@ -170,14 +174,14 @@ class RetryState:
         self._count, self._reached = 0, True
 
     async def wait_or_raise(self, error: BaseException) -> None:
-        """Return after a pause where trying again may help, else raise."""
+        """Sleep and return if the request should be retried; otherwise raise."""
         told = ""
         if isinstance(error, RegistryError):
             if not retry.is_transient(error.status):
                 raise error
             told = error.retry_after
         elif isinstance(error, aiohttp.ClientConnectorError) and not self._reached:
-            self._count += retry.MAX_ATTEMPTS - 2  # nobody listens: once more, not for long
+            self._count += retry.MAX_ATTEMPTS - 2  # cannot connect: retry only once
         elif isinstance(error, ValueError):
             raise InvalidArgument(f"registry {self._host}: {error}") from None  # aiohttp.InvalidURL
         wait = retry.retry_delay(self._count, told, spread=random.random())
@@ -197,7 +201,10 @@ async def open_repository(
     actions: str = "pull",
     places: Sequence[RegistryEndpoint] = (),
 ) -> AsyncIterator[RepositoryClient]:
-    """The repository at the first of its places that answers, which the settings know. Raises Unavailable, Refusal, Forbidden."""
+    """Open the repository at the first endpoint that responds. `places` defaults to the configured endpoints.
+
+    Raises Unavailable, Refusal and Forbidden.
+    """
     places = places or registry_endpoints(reference.domain, transport.settings, push="push" in actions)
     async with transport.use():
         yield await _first_usable_repository(transport, reference, credentials, actions, places)
@@ -226,7 +233,7 @@ async def _first_usable_repository(
 
 
 async def _is_usable(repository: RepositoryClient) -> bool:
-    """Whether a registry is there; a mirror must also have what is asked for."""
+    """Return whether the endpoint is usable. A mirror must also have the requested image."""
     if repository.endpoint.mirror:
         reference = repository.reference
         try:
@@ -234,7 +241,7 @@ async def _is_usable(repository: RepositoryClient) -> bool:
         except RegistryError:
             return False
         return True
-    for last in (False, True):  # the packets that ask for a connection may all be lost on a crowded link
+    for last in (False, True):  # retry once: a congested link may drop every SYN
         try:
             await _ping(repository)
             break
@@ -247,6 +254,6 @@ async def _is_usable(repository: RepositoryClient) -> bool:
 
 
 async def _ping(repository: RepositoryClient) -> None:
-    """Any HTTP answer will do: what it refuses, the real request is told better."""
+    """Check that the endpoint responds. Any status is accepted, because the real request gets a better error."""
     answer = await repository._client.send_request("GET", f"{repository.endpoint.url}/v2/")
     answer.release()

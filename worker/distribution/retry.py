@@ -1,4 +1,4 @@
-"""When a request to a registry is tried again: which failures pass, and how long to wait. Pure."""
+"""Defines the retry policy for registry requests: which statuses are transient, and how long to wait. Performs no I/O."""
 
 from __future__ import annotations
 
@@ -6,18 +6,21 @@ from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 
 MAX_ATTEMPTS = 6
-MAX_RETRY_AFTER = 120.0  # seconds; who wants a longer pause is not asked again
+MAX_RETRY_AFTER = 120.0  # seconds; a longer Retry-After fails the request
 _INITIAL_DELAY, _MAX_DELAY = 0.25, 8.0  # seconds
 _TRANSIENT_STATUSES = (408, 425, 429, 500, 502, 503, 504)
 
 
 def is_transient(status: int) -> bool:
-    """Whether an answer of this status may be another one next time."""
+    """Return whether a retry may get a different status."""
     return status in _TRANSIENT_STATUSES
 
 
 def retry_delay(attempt: int, told: str = "", *, now: datetime | None = None, spread: float = 0.5) -> float:
-    """Seconds to wait after failure number `attempt` (from 0); `told` is the Retry-After header; `spread` in 0…1 spreads clients."""
+    """Return the seconds to wait after failure number `attempt` (from 0).
+
+    `told` is the Retry-After header and `spread` is jitter from 0 to 1.
+    """
     wait = min(_INITIAL_DELAY * (1 << attempt), _MAX_DELAY) * (0.75 + spread / 2)
     return max(wait, _parse_retry_after(told, now or datetime.now(UTC)))
 

@@ -1,4 +1,4 @@
-"""`docker search`: the Hub's version 1 search, which other registries may have too."""
+"""Implements `docker search` with Docker Hub's v1 search API, which some other registries also support."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ SEARCH_FILTERS = ("is-automated", "is-official", "stars")
 async def search_registry(
     transport: RegistryTransport, term: str, credentials: Credentials, filters: Filters, limit: int
 ) -> list[dict[str, Any]]:
-    """Rows in Docker's shape. A term may begin with its registry: localhost:5000/app. Raises InvalidArgument, NotFound."""
+    """Return results in Docker's format.
+
+    `term` may start with a registry, as in localhost:5000/app. Raises InvalidArgument and NotFound.
+    """
     if not 0 <= limit <= 100:
         raise InvalidArgument(f"limit {limit} is outside the range of [1, 100]")
     domain, words = _split_term(term)

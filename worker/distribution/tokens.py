@@ -1,4 +1,4 @@
-"""The Authorization header for one registry: Basic, or tokens that its challenge's realm gives (distribution specification)."""
+"""Builds the Authorization header for a registry: Basic, or a bearer token from the realm in its challenge."""
 
 from __future__ import annotations
 
@@ -16,12 +16,15 @@ from worker.distribution.credentials import Credentials
 from worker.node.refusal import RegistryError
 
 CLIENT_ID = "shoal"
-_MAX_RESPONSE_BYTES = 1 << 20  # bytes of a token server's answer
+_MAX_RESPONSE_BYTES = 1 << 20  # limit for a token server's response
 
 
 class RegistryAuthorizer:
-    """Keeps one token for each scope. `http` goes the way that the settings tell (proxies, certificates). `named`: the registry
-    was told whose account this is. With `offline` it is asked for a token that stands for the password: `identity_token`."""
+    """Obtains and caches one token per scope.
+
+    `http` is the `EndpointClient`, which applies the proxy and TLS settings. `sent_credentials` records whether the client
+    identified itself. With `offline`, a refresh token that can replace the password is requested and stored in `identity_token`.
+    """
 
     def __init__(self, http: Any, credentials: Credentials, *, offline: bool = False) -> None:
         self._http = http
@@ -35,14 +38,14 @@ class RegistryAuthorizer:
             self._headers[""] = f"Bearer {credentials.registry_token}"
 
     def header(self, scope: str) -> str:
-        """What is known to work for this scope; empty where nothing is yet."""
+        """Return the cached Authorization header for a scope, or "" if there is none yet."""
         return self._headers.get(scope) or self._headers.get("", "")
 
     async def handle_challenge(self, headers: list[str], scope: str, failed: str) -> bool:
-        """Answer a 401's challenges; `failed` is the header that was refused. False where there is no better one."""
+        """Respond to the challenges of a 401, where `failed` is the rejected header. Return whether there is a new header to try."""
         async with self._lock:
             if self.header(scope) != failed:
-                return True  # somebody else was quicker
+                return True  # another request already refreshed it
             chosen = challenge.choose_challenge(challenge.parse_challenges(headers))
             if chosen is None:
                 if headers:

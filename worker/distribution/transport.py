@@ -1,4 +1,4 @@
-"""HTTP to registries: connections shared by all that goes on at a time, proxies from the environment, redirects, TLS."""
+"""Provides HTTP access to registries: shared connection pools, proxies from the environment, redirects and TLS."""
 
 from __future__ import annotations
 
@@ -33,15 +33,17 @@ from worker.node.web import REDIRECT_STATUSES
 
 _MAX_REDIRECTS = 10
 _TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10, sock_read=60)
-_UPLOAD_TIMEOUT = aiohttp.ClientTimeout(
-    total=None, sock_connect=10, sock_read=1800
-)  # a registry may copy a large blob before it answers
+# a registry may copy a large blob before responding
+_UPLOAD_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10, sock_read=1800)
 _BODY_PRESERVING_REDIRECTS = (307, 308)
 NETWORK_ERRORS = (aiohttp.ClientError, TimeoutError, ConnectionError)
 
 
 class RegistryTransport(LazySessionPool):
-    """The connections to all registries. Those for users of stacks are apart; `named`: the settings name all places themselves."""
+    """Pools the connections to all registries, with a separate pool for confined users.
+
+    `named` means that every endpoint comes from the daemon's settings, so confinement does not apply.
+    """
 
     def __init__(self, settings: Settings, *, named: bool = False) -> None:
         super().__init__(_create_session)
@@ -55,7 +57,7 @@ class RegistryTransport(LazySessionPool):
             yield
 
     def session_for(self, endpoint: RegistryEndpoint, target: URL) -> aiohttp.ClientSession:
-        """For a request to `target` that asking the endpoint led to."""
+        """Return the session for a request to `target` made on behalf of `endpoint`, such as a redirect or a token request."""
         host, settings = endpoint.host, self.settings
         named = (
             endpoint.mirror
@@ -67,12 +69,12 @@ class RegistryTransport(LazySessionPool):
 
 
 def _host_and_port(target: URL) -> str:
-    """With its port, as people write it."""
+    """Return the URL's host and port, without credentials."""
     return target.authority.rpartition("@")[2]
 
 
 def _create_session(make: Callable[[tuple[Any, ...]], socket.socket] | None = None) -> aiohttp.ClientSession:
-    # Digests are of what is stored: nothing on the way is to compress it.
+    # Digests cover the stored bytes, so disable transfer compression.
     headers = {"User-Agent": f"shoal/{VERSION}", "Accept-Encoding": "identity"}
     connector = aiohttp.TCPConnector(limit_per_host=16, socket_factory=make)
     # All users of the node share this session, and Harbor rejects uploads that carry its session cookie.
@@ -83,7 +85,7 @@ def _create_session(make: Callable[[tuple[Any, ...]], socket.socket] | None = No
 
 
 class EndpointClient:
-    """Requests to one endpoint and wherever it redirects to."""
+    """Sends requests to one endpoint and follows its redirects."""
 
     def __init__(self, transport: RegistryTransport, endpoint: RegistryEndpoint) -> None:
         self.endpoint = endpoint
@@ -92,8 +94,11 @@ class EndpointClient:
         self.uses_client_certificate = has_client_certificate(endpoint, transport.settings.registry_certs)
 
     async def send_request(self, method: str, url: str, **options: Any) -> aiohttp.ClientResponse:
-        """One request with its redirects; credentials stay with the host that they are for. `data` may be a function that begins a
-        body, which each redirect needs anew. The caller closes the answer. Raises Unavailable."""
+        """Send a request and follow redirects, dropping the Authorization header when the origin changes.
+
+        `data` may be a function that creates the body, since each redirect resends it. The caller closes the response. Raises
+        Unavailable.
+        """
         target, data = URL(url, encoded=True), options.pop("data", None)
         reads = method in ("GET", "HEAD")
         options.setdefault("timeout", _UPLOAD_TIMEOUT if method == "PUT" else _TIMEOUT)
@@ -115,7 +120,7 @@ class EndpointClient:
         raise Unavailable(f"the registry at {url} redirects more than {_MAX_REDIRECTS} times")
 
     async def _send_once(self, method: str, target: URL, data: Any, options: dict[str, Any]) -> aiohttp.ClientResponse:
-        """Without following redirects. Raises Forbidden where it leads to what is not for the asker."""
+        """Send a request without following redirects. Raises Forbidden if a confined user's request targets this node."""
         session = self._transport.session_for(self.endpoint, target)
         headers = {**options.get("headers", {}), **self._caller_headers(target)}
         way: dict[str, Any] = {"ssl": self._ssl_for(target), "proxy": proxy_for_url(target), "allow_redirects": False}
@@ -127,7 +132,7 @@ class EndpointClient:
             raise
 
     def _caller_headers(self, target: URL) -> Mapping[str, str]:
-        """The cluster's registry on this node shows a user of stacks what is his."""
+        """Return headers that identify a deploy user to the cluster registry, so that it applies that user's permissions."""
         own = (
             is_local_registry(self.endpoint.host, self._transport.settings.registry)
             and _host_and_port(target) == self.endpoint.host
@@ -144,7 +149,7 @@ class EndpointClient:
 
 
 def unreachable_registry_error(host: str, error: Exception | None, settings: Settings) -> Unavailable:
-    """Why a registry cannot be spoken to; where that is about TLS, what to do."""
+    """Build the error for an unreachable registry, with a suggested fix for TLS failures."""
     allow = f"shoald --insecure-registries {host}"
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         fault = getattr(error.certificate_error, "verify_message", "") or error.certificate_error

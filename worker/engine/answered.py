@@ -1,4 +1,4 @@
-"""What services' tasks answered to requests at their web addresses, as this node's proxy counts it."""
+"""Collects per-service HTTP response statistics from this node's proxy."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ _STATUS_COLUMNS = ("hrsp_1xx", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx", "hrsp_5xx")
 
 
 class HttpStats(msgspec.Struct, frozen=True, array_like=True):
-    """`counts`: answers with the status 1xx, 2xx, … 5xx; `failed`: connections and answers that broke. `seconds`: the mean time until
-    tasks answered of late."""
+    """Holds HTTP response statistics.
+
+    `counts` has the number of 1xx, 2xx, … 5xx responses, `failed` the number of connection and response errors, and `seconds` the
+    recent mean response time.
+    """
 
     counts: list[float]
     failed: float
@@ -23,7 +26,7 @@ class HttpStats(msgspec.Struct, frozen=True, array_like=True):
 
 
 async def collect_http_stats(engine: Engine) -> dict[str, HttpStats]:
-    """By services' names, since the proxy's process began, as it does after new addresses."""
+    """Return the statistics by service name. They count from the start of the proxy process, which restarts when routes change."""
     try:
         rows = await engine.networks.web.counters()
     except Unavailable:
@@ -35,13 +38,13 @@ async def collect_http_stats(engine: Engine) -> dict[str, HttpStats]:
 
 
 def parse_haproxy_row(row: Mapping[str, str]) -> HttpStats:
-    """By the names of HAProxy's management guide, 9.1."""
+    """Parse one task's row of HAProxy statistics. The columns are defined in section 9.1 of its management guide."""
     failed = int(row["econ"] or 0) + int(row["eresp"] or 0)
     return HttpStats([int(row[name] or 0) for name in _STATUS_COLUMNS], failed, int(row["rtime"] or 0) / 1000)
 
 
 def merge_http_stats(found: Iterable[HttpStats]) -> HttpStats:
-    """The time of those that answered often counts as often."""
+    """Sum the statistics, weighting each mean response time by its number of responses."""
     counts, failed, waited = [0.0] * len(_STATUS_COLUMNS), 0.0, 0.0
     for one in found:
         counts = [sum(pair) for pair in zip(counts, one.counts, strict=True)]
@@ -51,7 +54,7 @@ def merge_http_stats(found: Iterable[HttpStats]) -> HttpStats:
 
 
 def http_rates(before: HttpStats, now: HttpStats, seconds: float) -> HttpStats:
-    """Answers each second between two looks. A new process counts from 0."""
+    """Return per-second rates between two samples. A restarted proxy counts from zero."""
     begun = before if sum(now.counts) >= sum(before.counts) else HttpStats([0] * len(_STATUS_COLUMNS), 0, 0)
     counts = [max(0, new - old) / seconds for old, new in zip(begun.counts, now.counts, strict=True)]
     return HttpStats(

@@ -1,6 +1,6 @@
-"""The containers of one node: what the API, the session and the other parts of the worker call.
+"""Provides the container operations that the API, the session and other worker components call.
 
-Free of HTTP. Each method's work is a module's of its own; this class only puts them together.
+This is a facade without HTTP: each method delegates to the module that implements it.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 
 class Containers:
-    """`start_up()` recovers, `run()` does background work until cancelled, `close()` touches no container."""
+    """Manages a node's containers. `start_up()` recovers them, `run()` does background work, and `close()` leaves them running."""
 
     def __init__(
         self,
@@ -69,7 +69,7 @@ class Containers:
         self._stop_hook: StopHook = lambda container: nullcontext()
 
     async def start_up(self) -> None:
-        """Look at what is really there, undo what is half done, take back what runs."""
+        """Recover after a daemon restart: adopt running containers and clean up interrupted operations."""
         self._deps.disk.create_dirs()
         await asyncio.to_thread(self._deps.users.start_up)
         await recover_containers(self._deps)
@@ -78,32 +78,32 @@ class Containers:
         await self._deps.background.run()
 
     def spawn_background(self, name: str, work: Coroutine[Any, Any, None]) -> None:
-        """Do something beside a container's run."""
+        """Run `work` as one of the engine's background tasks."""
         self._deps.background.spawn(name, work)
 
     def set_stop_hook(self, company: StopHook) -> None:
-        """From now on `company` surrounds each stop and restart by a user. It may refuse one."""
+        """Wrap every later user stop and restart in the context manager that `company` returns. It may raise to reject the operation."""
         self._stop_hook = company
 
     async def close(self) -> None:
         self._deps.background.close()
 
     async def stop_on_host_shutdown(self) -> None:
-        """After `run()`: stop everything where the machine goes down, and touch nothing where only the daemon stops."""
+        """Stop all containers if the host is shutting down, but not if only the daemon is. Call after `run()` has ended."""
         if await asyncio.to_thread(stopping.is_host_shutting_down):
             await stopping.stop_all_for_shutdown(self._deps)
 
     def user_namespace_for(self, id: str) -> UserNamespace | None:
-        """Those of the container, where they are others than the machine's; also for an image that is mounted in it."""
+        """Return the user namespace mapping for a container ID or image mount ID, or None if it uses the host's users."""
         container = self._deps.index.find(id.partition(".")[0])
         return self._deps.users if container is not None and self._deps.users.is_remapped(container.host) else None
 
     def get(self, ref: str) -> Container:
-        """By name, id or a unique beginning of an id. Raises NotFound, InvalidArgument."""
+        """Look up a container by name, ID or unique ID prefix. Raises NotFound, InvalidArgument."""
         return self._deps.index.get(ref)
 
     def list(self) -> Sequence[Container]:
-        """All containers, newest first."""
+        """Return all containers, newest first."""
         return sorted(self._deps.index, key=lambda c: c.record.created, reverse=True)
 
     async def create(
@@ -115,7 +115,7 @@ class Containers:
         files: Sequence[Mount] = (),
         heritage: InheritedStorage | None = None,
     ) -> Container:
-        """`files` are mounted beside the config's mounts, and shown nowhere: a task's secrets and configs.
+        """Create a container. `files` are a task's secrets and configs, which are mounted but hidden from the API.
 
         Raises InvalidArgument, Unsupported, NotFound (image), Conflict (name).
         """
@@ -130,29 +130,32 @@ class Containers:
         *,
         flat_read_only: bool = False,
     ) -> tuple[Container, Sequence[str]]:
-        """The same, with what the user should know. `flat_read_only`: what is mounted below read-only binds stays writable."""
+        """Create a container and return it with warnings. With `flat_read_only`, submounts of read-only binds stay writable."""
         return await creation.create(self._deps, name, config, host, networking, flat_read_only=flat_read_only)
 
     async def create_exited(
         self, id: str, config: ContainerConfig, host: HostConfig, state: ContainerState
     ) -> Container:
-        """A container of what has run elsewhere. Its files and its log are the caller's to bring. Raises as `create` does."""
+        """Create a container that has already run elsewhere. The caller imports its files and log. Raises as `create` does."""
         container, _ = await creation.create(self._deps, "", config, host, NetworkingConfig(), id=id)
         container.set_state(**msgspec.structs.asdict(state))
         return container
 
     async def start(self, ref: str) -> bool:
-        """False where it runs already."""
+        """Start a container. Return False if it is already running."""
         return await running.start(self._deps, self.get(ref))
 
     async def stop(self, ref: str, timeout: int | None = None, signal: str = "") -> bool:
-        """By a user's wish; False where it does not run. `timeout` in seconds before SIGKILL, negative for never, None for its own."""
+        """Stop a container on a user's request. Return False if it is not running.
+
+        `timeout` is the number of seconds before SIGKILL: negative for never, None for the container's setting.
+        """
         container = self.get(ref)
         async with self._stop_hook(container):
             return await stopping.stop(self._deps, container, timeout, signal)
 
     async def stop_permanently(self, ref: str) -> None:
-        """Stop what never runs again, also where a user's restart is under way."""
+        """Stop a container and prevent it from starting again, even if a user restart is in progress."""
         container = self.get(ref)
         container.is_final_run = True
         await stopping.stop(self._deps, container)
@@ -173,11 +176,11 @@ class Containers:
         creation.rename(self._deps, self.get(ref), name)
 
     async def update(self, ref: str, request: UpdateRequest) -> Sequence[str]:
-        """Warnings."""
+        """Update a container's limits and restart policy, and return warnings."""
         return await update.update(self._deps, self.get(ref), request)
 
     def wait(self, ref: str, condition: str = "not-running") -> asyncio.Future[ContainerState]:
-        """The container's state once the condition holds: not-running (at once where it does), next-exit or removed."""
+        """Return a future for the container's state once `condition` holds: not-running (possibly already true), next-exit or removed."""
         container = self.get(ref)
         if condition == "removed":
             return container.removed.next_occurrence()
@@ -192,11 +195,11 @@ class Containers:
         await removal.remove(self._deps, self.get(ref), force=force, volumes=volumes)
 
     def remove_link(self, name: str) -> None:
-        """By its name, "web/database"."""
+        """Remove a link by its name, such as "web/database"."""
         links.remove_link(self._deps, name)
 
     async def prune(self, filters: Filters) -> tuple[Sequence[str], int]:
-        """Remove stopped containers: their ids and the bytes that became free."""
+        """Remove stopped containers. Return their IDs and the bytes reclaimed."""
         return await removal.prune(self._deps, self.list(), filters)
 
     async def connect(self, ref: str, network: str, settings: EndpointSettings) -> None:
@@ -206,21 +209,21 @@ class Containers:
         await attaching.disconnect(self._deps, self.get(ref), network, force=force)
 
     def logs(self, ref: str) -> LogReader:
-        """To be followed to the container's end; `docker logs` ends with a run."""
+        """Return a log reader that follows across restarts, unlike `docker logs`, which ends with the run."""
         container = self.get(ref)
         return self._deps.runtime.log(container.id, container.log_path, container.iter_runs)
 
     async def inspect(self, ref: str, *, size: bool = False) -> dict[str, Any]:
-        """As GET /containers/{id}/json answers. `ref` may be a link's name, "web/database"."""
+        """Return the response to GET /containers/{id}/json. `ref` may be a link name, such as "web/database"."""
         found = links.find_link_target(self._deps.index, ref) if "/" in ref.removeprefix("/") else self.get(ref)
         return await inspect_container(self._deps, found, size=size)
 
     async def list_summaries(
         self, filters: Filters, *, all: bool = False, limit: int = 0, size: bool = False
     ) -> Sequence[dict[str, Any]]:
-        """As GET /containers/json answers."""
+        """Return the response to GET /containers/json."""
         return await listing.list_summaries(self._deps, self.list(), filters, all=all, limit=limit, size=size)
 
     async def disk_usage(self) -> Sequence[dict[str, Any]]:
-        """The containers' part of GET /system/df."""
+        """Return the containers section of GET /system/df."""
         return await self.list_summaries(Filters(), all=True, size=True)

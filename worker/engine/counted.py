@@ -1,4 +1,4 @@
-"""What this node and the tasks on it have used since they started."""
+"""Samples the cumulative resource usage of this node and its tasks."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _REBOOT_SAFE_POLICIES = ("always", "unless-stopped")
 
 
 class UsageCounters(msgspec.Struct, frozen=True, array_like=True):
-    """Nanoseconds of processors and bytes; all but `memory` only grow."""
+    """Holds CPU time in nanoseconds, and memory, network and disk I/O in bytes. All but `memory` are cumulative."""
 
     cpu: int
     memory: int
@@ -29,22 +29,24 @@ class UsageCounters(msgspec.Struct, frozen=True, array_like=True):
 
 
 class DiskSpace(msgspec.Struct, frozen=True, array_like=True):
-    """That of `--root`, in bytes."""
+    """Holds the used and free bytes of the file system that contains `--root`."""
 
     used: int
     free: int
 
 
 class StandaloneContainerCounts(msgspec.Struct, frozen=True, array_like=True):
-    """Containers of no service: those that run, and how many of these do not start again with the machine."""
+    """Counts the running containers outside services. `ending` is how many of them would not restart after a reboot."""
 
     running: int
     ending: int
 
 
 class UsageSample(msgspec.Struct, frozen=True):
-    """Of one node, and its tasks by their ids. `at`: seconds on the node's own steady clock. `web`: by services' names. An earlier
-    release has no `disk`, `others` and `web`."""
+    """Holds one usage sample of a node, with `tasks` by task ID and `web` by service name.
+
+    `at` is in seconds on the node's monotonic clock. Earlier releases omit `disk`, `others` and `web`.
+    """
 
     at: float
     node: UsageCounters
@@ -64,7 +66,7 @@ async def sample_node_usage(engine: Engine) -> UsageSample:
 
 
 async def sample_task_usage(engine: Engine, wanted: Collection[str] | None = None) -> dict[str, UsageCounters]:
-    """Those that run, of these or of all, by their ids."""
+    """Return the counters of running tasks by task ID, limited to `wanted` if it is given."""
     tasks = {}
     for container in engine.containers.list():
         task = container.labels.get(TASK_LABEL) if container.running else None
@@ -72,11 +74,11 @@ async def sample_task_usage(engine: Engine, wanted: Collection[str] | None = Non
             try:
                 used = await engine.runtime.resource_usage(container.id)
                 networks = engine.networks.stats(container.id).values()
-            except NotFound:  # it ends just now
+            except NotFound:  # the container has just exited
                 continue
             network = sum(counted["rx_bytes"] + counted["tx_bytes"] for counted in networks)
             tasks[task] = UsageCounters(used.cpu, used.memory, network, used.disk)
-            await asyncio.sleep(0)  # there may be a thousand of them
+            await asyncio.sleep(0)  # yield to the event loop: there may be a thousand containers
     return tasks
 
 
@@ -93,7 +95,7 @@ def count_standalone_containers(containers: Iterable[Container]) -> StandaloneCo
 
 
 def _host_memory_used() -> int:
-    """Bytes of this machine's memory that are not to be had."""
+    """Return the host memory in use (total minus available), in bytes."""
     lines = (line.split() for line in Path("/proc/meminfo").read_text().splitlines()[:3])
     found = {name: int(kilobytes) << 10 for name, kilobytes, *_ in lines}
     return found["MemTotal:"] - found["MemAvailable:"]

@@ -1,4 +1,4 @@
-"""The image store's boundary: images by digest and tag, and the writable root file systems made from them."""
+"""Defines the image store interface: images by digest and tag, and the writable root file systems created from them."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from worker.images.config import HistoryEntry
 
 
 class Image(msgspec.Struct, frozen=True, kw_only=True):
-    """An image as the store knows it. `id` and `layers` (diff ids, lowest first) are "sha256:…"; `size` in bytes on disk."""
+    """Describes a stored image. `id` and `layers` (diff ids, lowest first) are "sha256:…" digests; `size` is bytes on disk."""
 
     id: str
-    tags: tuple[str, ...] = ()  # full: docker.io/library/busybox:latest is shown as busybox:latest
+    tags: tuple[str, ...] = ()  # fully qualified, as in docker.io/library/busybox:latest
     digests: tuple[str, ...] = ()
     layers: tuple[str, ...] = ()
     config: ContainerConfig = ContainerConfig()
@@ -29,7 +29,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     history: tuple[HistoryEntry, ...] = ()
 
     def is_derived_from(self, other: Image) -> bool:
-        """Whether it is that image or was made from it: with all of its layers and steps, and more of them."""
+        """Return whether this image is `other`, or extends its layers and history."""
         layers, steps = len(other.layers), len(other.history)
         return self.id == other.id or (
             layers > 0
@@ -40,7 +40,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FileChange(msgspec.Struct, frozen=True):
-    """`kind` 0 modified, 1 added, 2 deleted (Docker's ChangeType)."""
+    """Describes one changed path. `kind` is Docker's ChangeType: 0 modified, 1 added, 2 deleted."""
 
     path: str
     kind: int
@@ -48,33 +48,34 @@ class FileChange(msgspec.Struct, frozen=True):
 
 class ImageStore(Protocol):
     def resolve(self, reference: str) -> Image:
-        """By tag, digest, id or a unique prefix of an id. Raises NotFound."""
+        """Return the image with this tag, digest, id or unique id prefix. Raises NotFound."""
 
     async def prepare(self, container_id: str, image: Image | None, *, bare: bool = False, label: str = "") -> Path:
-        """Make the container's writable layer over the image's (None: over nothing); return where its root will be mounted.
+        """Create the container's writable layer on top of `image` (None for no image) and return its future mount point.
 
-        With `bare` nothing is there but the image's files: no /dev, /proc and the like for mounts. `label`: SELinux's, of all files.
+        `bare` omits the mount points for /dev, /proc and so on, leaving only the image's files. `label` is the SELinux label for
+        all files.
         """
 
     async def inherit_writable_layer(self, container_id: str, other: str) -> None:
-        """Go on with what `other`, which has ended, has written; nothing where it had another image. Neither is mounted."""
+        """Take over the writable layer of the stopped container `other`, if it has the same image. Neither may be mounted."""
 
     async def mount(self, container_id: str) -> Path:
         """Mount the container's root file system; idempotent. Returns the mount point."""
 
     async def unmount(self, container_id: str) -> None:
-        """Idempotent."""
+        """Unmount the container's root file system. Idempotent."""
 
     async def release(self, container_id: str) -> None:
         """Remove the container's writable layer, with its mount. Idempotent."""
 
     def overlay_dirs(self, container_id: str) -> dict[str, str]:
-        """Where the container's files lie on this machine, in the words of Docker's overlay2 driver."""
+        """Return the container's host directories under the keys that Docker's overlay2 driver uses."""
 
     async def changes(self, container_id: str) -> Sequence[FileChange]: ...
 
     async def usage(self, container_id: str) -> tuple[int, int]:
-        """(bytes in the writable layer, bytes of the whole root file system)."""
+        """Return the sizes in bytes of the writable layer and of the whole root file system."""
 
     async def commit(
         self,
@@ -85,9 +86,9 @@ class ImageStore(Protocol):
         comment: str = "",
         author: str = "",
     ) -> Image:
-        """A new image from the container's root file system, one layer above its image."""
+        """Create an image by adding the container's writable layer on top of its image."""
 
     def export(self, container_id: str) -> AsyncIterator[bytes]:
-        """The whole root file system as a tar stream."""
+        """Stream the whole root file system as a tar archive."""
 
     def containers_by_image(self) -> dict[str, Any]: ...

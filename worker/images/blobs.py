@@ -1,7 +1,8 @@
-"""Content-addressed blobs: configs, manifests and layers under their sha256. Who still needs one is garbage.py's question.
+"""Stores configs, manifests and layer archives under their SHA-256 digests. Deletion is left to worker/images/garbage.py.
 
-A blob's file is readable for others where anybody may have the blob: an upstream gave it without asking who wants it. It has the
-sticky bit where it stays, while there is room, although nobody names it. Its time of modification is that of its last use.
+File metadata carries each blob's flags. A world-readable blob is public: an upstream registry served it without credentials. The
+sticky bit marks a cached blob, which is kept while space permits even if nothing references it. The modification time is the time
+of last use.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ class BlobStore:
         return self._layout.blob(digest).read_bytes()
 
     async def put(self, hold: PinSet, data: bytes) -> str:
-        """Keep a small blob; return its digest, pinned by `hold`."""
+        """Store a small blob, pin it in `hold` and return its digest."""
         digest = digest_of(data)
         hold.add(digest)
         async with self._locks[digest]:
@@ -47,7 +48,7 @@ class BlobStore:
         return digest
 
     async def adopt(self, hold: PinSet, file: Path, digest: str) -> Path:
-        """Take in a file whose content was verified."""
+        """Move an already verified file into the store and pin it in `hold`."""
         hold.add(digest)
         path = self._layout.blob(digest)
         with translate_disk_full("the image"):
@@ -55,12 +56,12 @@ class BlobStore:
         return path
 
     def mark_public(self, digests: Iterable[str]) -> None:
-        """Anybody may have these, as far as they are here."""
+        """Mark these blobs as public, ignoring any that are not stored."""
         for digest in digests:
             self._set_mode_bits(digest, PUBLIC_MODE_BITS)
 
     def mark_cached(self, digest: str) -> None:
-        """It stays while there is room, although nobody names it."""
+        """Keep the blob while space permits, even if nothing references it."""
         self._set_mode_bits(digest, CACHED_MODE_BIT)
 
     def touch(self, digest: str) -> None:

@@ -1,4 +1,4 @@
-"""Which images there are and what they are called: records and tags, in memory and on the disk. Bytes are others' work."""
+"""Tracks image records and tags, in memory and on disk. Blob and layer contents are stored elsewhere."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ _ID_PATTERN = re.compile(r"(?:sha256:)?([a-f0-9]{1,64})")
 
 
 class CommitSource(msgspec.Struct, frozen=True, kw_only=True):
-    """The container of a `docker commit`, with the config that it gave to the image."""
+    """Records the source container of a `docker commit` and the config it gave the image."""
 
     container: str
     config: ContainerConfig
 
 
 class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """What the store keeps of an image beside its config. `manifest` is a blob's digest; `parent` an image's id."""
+    """Holds the image metadata that is not in its config. `manifest` is a blob digest and `parent` is an image id."""
 
     id: str
     manifest: str
@@ -38,7 +38,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class StoredImage:
-    """One image: its record with its parsed config and manifest."""
+    """Combines an image's record with its parsed config and manifest."""
 
     def __init__(self, record: ImageRecord, config: ImageConfig, manifest: Manifest) -> None:
         self.record = record
@@ -57,10 +57,10 @@ class ImageCatalog:
         self._layers = layers
         self._images: dict[str, StoredImage] = {}
         self._tags: dict[str, str] = {}  # complete reference (with tag or digest) → image id
-        self._references_by_image: dict[str, dict[str, Reference]] = {}  # the other way round, parsed
+        self._references_by_image: dict[str, dict[str, Reference]] = {}  # image id → parsed references
 
     def start_up(self) -> None:
-        """Read what is there. A record whose blobs or layers are missing is half of an image: it is forgotten."""
+        """Load records and tags from disk, deleting records whose blobs or layers are missing."""
         for path in self._layout.records.glob("*.json"):
             record = msgspec.json.decode(path.read_bytes(), type=ImageRecord)
             if stored := self._load_image(record):
@@ -92,35 +92,35 @@ class ImageCatalog:
         return self._images[image]
 
     def add(self, stored: StoredImage) -> None:
-        """Make a new image known, durably. Its blobs and layers are there already."""
+        """Durably register a new image. Its blobs and layers must already be stored."""
         with translate_disk_full("the image"):
             write_file(self._layout.record(stored.id), msgspec.json.encode(stored.record))
         self._images[stored.id] = stored
 
     def remove(self, image: str) -> None:
-        """Forget an image that has no tag any more."""
+        """Delete the record of an image that has no references left."""
         self._layout.record(image).unlink(missing_ok=True)
         del self._images[image]
         self._references_by_image.pop(image, None)
 
     def references(self, image: str) -> list[Reference]:
-        """Its references with a tag, then those with a digest, each sorted."""
+        """Return the image's references: tags first, then digests, each sorted."""
         names = self._references_by_image.get(image, {})
         return [names[name] for name in sorted(names, key=lambda name: ("@" in name, name))]
 
     def referenced_digests(self) -> Iterator[str]:
-        """What references by digest name: manifests, and indexes that images were chosen from."""
+        """Return the digests of all manifests and indexes that digest references point to."""
         return (name.partition("@")[2] for name in self._tags if "@" in name)
 
     def repository_tags(self, text: str) -> list[Reference]:
-        """All tags of the repository that `text` is the bare name of, sorted; none where it is something else."""
+        """Return the sorted tags of the repository `text`, or an empty list if `text` is not a bare repository name."""
         if _normalize_id(text) != text or (wanted := parse_reference(text)).tag or wanted.digest:
             return []
         names = map(parse_reference, sorted(self._tags))
         return [name for name in names if name.name == wanted.name and not name.digest]
 
     def tag(self, reference: Reference, image: str) -> None:
-        """Point a reference at an image, away from the one that had it."""
+        """Point a reference at an image, moving it from any image that had it."""
         if self._tags.get(str(reference)) == image:
             return
         record = msgspec.structs.replace(self._images[image].record, tagged_at=now())
@@ -139,7 +139,7 @@ class ImageCatalog:
             write_file(self._layout.tags, msgspec.json.encode(tags))
 
     def _index_reference(self, name: str, image: str) -> None:
-        """Note where a reference leads now; "" is nowhere."""
+        """Update the in-memory indexes. An empty `image` removes the reference."""
         before = self._tags.pop(name, "")
         if before:
             del self._references_by_image[before][name]
@@ -148,7 +148,7 @@ class ImageCatalog:
             self._references_by_image.setdefault(image, {})[name] = parse_reference(name)
 
     def find(self, text: str) -> StoredImage:
-        """By reference, id or a unique prefix of an id. Raises NotFound with Docker's sentence."""
+        """Return the image with this reference, id or unique id prefix. Raises NotFound with Docker's message."""
         text = _normalize_id(text)
         if text in self._images:
             return self._images[text]
@@ -174,7 +174,7 @@ class ImageCatalog:
         return found[0] if found else ""
 
     def is_id(self, text: str, image: str) -> bool:
-        """True where the user named the image by its id, not by a reference."""
+        """Return whether `text` identifies the image by its id rather than by a reference."""
         text = _normalize_id(text)
         code = _ID_PATTERN.fullmatch(text)
         return bool(code and image.startswith(f"sha256:{code[1]}") and self._id_by_name(text) != image)
@@ -183,7 +183,7 @@ class ImageCatalog:
         return "" if text.startswith("sha256:") else self._id_by_reference(parse_reference(text).with_default_tag())
 
     def to_image(self, stored: StoredImage) -> Image:
-        """The image as everyone else sees it."""
+        """Convert a stored image to the public `Image` type."""
         names = self.references(stored.id)
         return Image(
             id=stored.id,
@@ -204,7 +204,7 @@ class ImageCatalog:
 
 
 def _normalize_id(text: str) -> str:
-    """An id in full may lack its prefix: it is no name."""
+    """Add the "sha256:" prefix to a full hex id, so that it is not parsed as a name."""
     return f"sha256:{text}" if re.fullmatch(r"[a-f0-9]{64}", text) else text
 
 

@@ -1,8 +1,10 @@
-"""The child process that does file work for the daemon: `python -m worker.images.child '<job as JSON>'`.
+"""Runs one file system job for the daemon: `python -m worker.images.child '<job as JSON>'`.
 
-Answers with one JSON line on standard output: {"ok": …} or {"error": code, "message": …}; the jobs "get" and "export"
-go on with a tar. That, and the one of "put", is in frames (frames.py) where the job says so: a daemon of an earlier release
-runs this file between an upgrade and its restart. A hostile archive can at worst make this process end; it dies with the daemon.
+The result is one JSON line on stdout: {"ok": …} or {"error": code, "message": …}. The "get" and "export" jobs follow it with a
+tar stream. That stream and the input of "put" are framed (worker/images/frames.py) only if the job requests it, because a daemon
+from an earlier release runs this file between an upgrade and its restart.
+
+At worst, a malicious archive crashes this process. The process dies with the daemon.
 """
 
 from __future__ import annotations
@@ -66,7 +68,7 @@ def _split_archive(job: Job) -> Any:
 
 
 def _copy_directory(job: Job) -> Any:
-    """A folder's content into another, empty one; with `whole` the folder's own owner and mode, too."""
+    """Copy a directory's contents into an empty directory. With `whole`, also copy its own owner and mode."""
     chunks = assemble_archive(
         TarPacker(sparse=True).pack_tree(_open_directory(job["path"]), "." if job["whole"] else "")
     )
@@ -90,7 +92,7 @@ def _put_archive(job: Job) -> Any:
 
 
 def _remove_paths(job: Job) -> None:
-    """Its paths come by standard input: they may be many."""
+    """Remove paths from a container. They are read from stdin because there may be many."""
     containerpath.remove_paths(open_container_root(job), json.loads(b"".join(read_chunks(_STDIN))))
 
 
@@ -145,7 +147,7 @@ def _run(job: Job) -> None:
 
 
 def _enlarge_pipe(pipe: int) -> None:
-    """A pipe holds 64 KiB, and each of these costs the daemon a round of its loop. It works without, too."""
+    """Enlarge the pipe if possible: at the default size, every 64 KiB costs the daemon one event loop iteration."""
     with suppress(OSError):
         fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, 2 * CHUNK_SIZE)
 
@@ -179,7 +181,7 @@ def _error_message(error: OSError) -> str:
 
 
 def error_response(error: ShoalError | OSError) -> Job:
-    """The answer that tells of an error."""
+    """Encode an error as a job response."""
     if isinstance(error, ShoalError):
         return {"error": error.code, "message": error.message}
     return {"error": _error_code(error), "message": _error_message(error)}
@@ -201,12 +203,12 @@ def main() -> int:
     job = json.loads(sys.argv[1])
     die_with_parent(signal.SIGKILL)
     if os.getppid() != job["parent"]:
-        return 1  # the daemon died before the line above took hold
+        return 1  # the daemon died before the death signal was set
     os.umask(0)
     try:
         return _run_and_report(job)
     except BrokenPipeError:
-        return 1  # the daemon has stopped listening: its client went away
+        return 1  # the daemon closed the pipe: its client disconnected
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Image configs and manifests as the OCI specification has them, parsed leniently (others wrote them) and written exactly."""
+"""Defines OCI image configs and manifests. Parsing is lenient because other tools write them; output follows the specification exactly."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ CONFIG_TYPE = "application/vnd.oci.image.config.v1+json"
 MANIFEST_TYPE = "application/vnd.oci.image.manifest.v1+json"
 INDEX_TYPE = "application/vnd.oci.image.index.v1+json"
 
-# How images name the type of their config; those that older tools pushed say something else or nothing.
+# Accepted config media types. Images pushed by older tools use a nonstandard type or none.
 CONFIG_TYPES = (
     CONFIG_TYPE, "application/vnd.docker.container.image.v1+json", "application/octet-stream", "application/json", "text/html", "",
 )  # fmt: skip
 
-# Fields of ContainerConfig that belong to a container, not to the image it comes from.
+# The fields of ContainerConfig that an image stores. The rest apply only to containers.
 _IMAGE_FIELDS = (
     "user", "exposed_ports", "env", "cmd", "healthcheck", "args_escaped", "volumes", "working_dir", "entrypoint",
     "on_build", "labels", "stop_signal", "stop_timeout", "shell",
@@ -41,7 +41,7 @@ class RootFS(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ImageConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """`config` is what containers start from."""
+    """Represents an OCI image config. `config` holds the defaults for containers."""
 
     architecture: str = ""
     os: str = "linux"
@@ -75,7 +75,7 @@ def digest_of(data: bytes) -> str:
 
 
 def parse_config(data: bytes) -> ImageConfig:
-    """Raises InvalidArgument where it is no image config. Unknown fields are others' extensions and stay in the blob."""
+    """Parse an image config, ignoring unknown fields, which remain in the blob. Raises InvalidArgument."""
     try:
         raw = msgspec.json.decode(data, type=dict[str, Any])
         config = msgspec.convert(without_nulls(raw), ImageConfig)
@@ -91,12 +91,12 @@ def parse_config(data: bytes) -> ImageConfig:
 
 
 def parse_manifest(data: bytes) -> Manifest:
-    """Raises msgspec.MsgspecError where it is none."""
+    """Parse a manifest. Raises msgspec.MsgspecError if it is invalid."""
     return msgspec.convert(without_nulls(msgspec.json.decode(data)), Manifest)
 
 
 def encode_config(config: ImageConfig) -> bytes:
-    """The blob of a new config; its digest is the image's id."""
+    """Serialize a new config. The digest of the result is the image id."""
     fields = {
         "architecture": config.architecture,
         "variant": config.variant,
@@ -112,12 +112,12 @@ def encode_config(config: ImageConfig) -> bytes:
 
 
 def strip_container_fields(config: ContainerConfig) -> ContainerConfig:
-    """What an image keeps of a container's config."""
+    """Return a container config reduced to the fields that an image stores."""
     return ContainerConfig(**{name: getattr(config, name) for name in _IMAGE_FIELDS})
 
 
 def image_fields(config: ContainerConfig) -> dict[str, Any]:
-    """The config as it is written into images: an image's own fields, empty ones left out."""
+    """Return the image fields of a config as JSON values, omitting empty ones."""
     shown = msgspec.to_builtins(config)
     return {key: shown[key] for key in _IMAGE_KEYS if shown[key] not in (None, {}, [], "", False)}
 
@@ -130,7 +130,7 @@ def now() -> datetime:
 
 
 def without_nulls(value: Any) -> Any:
-    """Go writes null for an empty list or map."""
+    """Remove null fields recursively. Go encodes empty lists and maps as null."""
     if isinstance(value, dict):
         return {key: without_nulls(item) for key, item in value.items() if item is not None}
     return [without_nulls(item) for item in value] if isinstance(value, list) else value

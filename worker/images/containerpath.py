@@ -1,6 +1,6 @@
-"""Paths inside a container's root file system, resolved as the container itself would: stat, get and put of `docker cp`.
+"""Implements stat, get and put for `docker cp`, resolving paths as the container would.
 
-Runs in child processes. `root` is always a descriptor of the container's root folder.
+Runs in child processes. `root` is always a file descriptor for the container's root directory.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _GO_SPECIAL_BITS = ((stat.S_ISUID, 1 << 23), (stat.S_ISGID, 1 << 22), (stat.S_IS
 
 
 def stat_path(root: int, path: str) -> dict[str, Any]:
-    """Docker's ContainerPathStat. A last name that is a link is described itself, with the place it leads to."""
+    """Return Docker's ContainerPathStat. A final symlink is not followed; its resolved target is reported."""
     parent, base = _open_parent(root, path)
     try:
         status = os.stat(base, dir_fd=parent, follow_symlinks=False)
@@ -51,7 +51,7 @@ def stat_path(root: int, path: str) -> dict[str, Any]:
 
 
 def get_archive(root: int, path: str, *, sparse: bool = False) -> Iterator[bytes]:
-    """A tar of what lies at `path`, with names that begin with its last part. `sparse`: without files' holes."""
+    """Stream `path` as a tar whose names start with its last component. `sparse` omits holes in files."""
     parent, base = _open_parent(root, path)
     try:
         yield from assemble_archive(_pack_entries(root, parent, base, path, sparse=sparse))
@@ -60,7 +60,7 @@ def get_archive(root: int, path: str, *, sparse: bool = False) -> Iterator[bytes
 
 
 def put_archive(root: int, path: str, source: TarSource, options: ExtractOptions) -> None:
-    """Extract a plain tar into the folder at `path`. Raises NotFound, InvalidArgument where it is no folder."""
+    """Extract an uncompressed tar into the directory `path`. Raises NotFound, or InvalidArgument if it is not a directory."""
     try:
         folder = open_in_root(root, path, os.O_RDONLY | os.O_DIRECTORY)
     except FileNotFoundError:
@@ -75,11 +75,11 @@ def put_archive(root: int, path: str, source: TarSource, options: ExtractOptions
 
 
 def remove_paths(root: int, paths: Iterable[str]) -> None:
-    """Remove files, links and whole folders; what is not there is as good as removed."""
+    """Remove files, links and directory trees, ignoring paths that do not exist."""
     for path in paths:
         try:
             parent, base = _open_parent(root, path)
-        except (NotFound, InvalidArgument):  # its folder is gone, or a file now
+        except (NotFound, InvalidArgument):  # the parent is missing or is a file
             continue
         try:
             if base == ".":
@@ -92,7 +92,7 @@ def remove_paths(root: int, paths: Iterable[str]) -> None:
 
 
 def resolve_symlinks(root: int, path: str) -> str:
-    """The absolute path inside the container that `path` leads to; parts that do not exist are kept as they are."""
+    """Resolve symlinks in `path` to an absolute path in the container. Missing components are kept unchanged."""
     pending = [part for part in reversed(path.split("/")) if part not in ("", ".")]
     done: list[str] = []
     links = 0
@@ -115,7 +115,7 @@ def resolve_symlinks(root: int, path: str) -> str:
 
 
 def go_mode(mode: int) -> int:
-    """The mode as Go's FileMode, which Docker's clients read."""
+    """Convert a mode to Go's FileMode, which Docker clients expect."""
     value = stat.S_IMODE(mode) & 0o777
     for test, bits in _GO_TYPE_BITS:
         value |= bits if test(mode) else 0
@@ -125,7 +125,7 @@ def go_mode(mode: int) -> int:
 
 
 def _pack_entries(root: int, parent: int, base: str, path: str, *, sparse: bool) -> Iterator[TarChunk]:
-    """For "/" and "x/." the folder itself; otherwise the entry under its own name."""
+    """Yield the directory itself for "/" and "x/.", and otherwise the entry under its own name."""
     if base != ".":
         yield from TarPacker(sparse=sparse).pack_path(parent, base, _archive_basename(path))
         return
@@ -137,7 +137,7 @@ def _pack_entries(root: int, parent: int, base: str, path: str, *, sparse: bool)
 
 
 def _kernel_mounts(root: int) -> Iterator[str]:
-    """What a running container's root shows of the kernel: no files that could be copied, and some without an end."""
+    """Yield the kernel file systems mounted in a running container. Their files cannot be copied, and some are endless."""
     for name in ("dev", "proc", "sys"):
         with suppress(FileNotFoundError):
             if os.stat(name, dir_fd=root, follow_symlinks=False).st_dev != os.fstat(root).st_dev:
@@ -149,7 +149,7 @@ def _is_same_file(one: int, other: int) -> bool:
 
 
 def _open_parent(root: int, path: str) -> tuple[int, str]:
-    """A descriptor of the folder that `path` lies in and the last name, "." where the path ends in "/" or "/."."""
+    """Return a descriptor for the parent directory and the last component, which is "." if the path ends in "/" or "/."."""
     head, _, base = ("/" + path).rpartition("/")
     if base in ("", ".", ".."):
         head, base = "/" + path, "."
@@ -162,7 +162,7 @@ def _open_parent(root: int, path: str) -> tuple[int, str]:
 
 
 def _archive_basename(path: str) -> str:
-    """What Docker's clients expect as the first name: "." behind "x/.", "/" for the root."""
+    """Return the top-level name that Docker clients expect: "." for "x/." and "/" for the root."""
     if path.rstrip("/").rpartition("/")[2] == ".":
         return "."
     return os.path.basename(os.path.normpath("/" + path)) or "/"

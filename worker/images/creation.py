@@ -1,4 +1,4 @@
-"""New images out of other things than image archives: a tar of a root file system (import) and a container (commit)."""
+"""Creates images from a root file system tarball (`docker import`) or from a container (`docker commit`)."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ async def import_tar(
     message: str,
     platform: tuple[str, str, str] | None,
 ) -> StoredImage:
-    """An image of one layer. `platform`: os, architecture, variant; None is this machine's.
+    """Create a single-layer image. `platform` is (os, architecture, variant), or None for the host's.
 
-    Raises InvalidArgument where the body is no tar.
+    Raises InvalidArgument if the body is not a tar archive.
     """
     layer = await parts.layers.extract(hold, "", body)
     created = now()
@@ -44,7 +44,7 @@ async def import_tar(
 async def commit_container(
     parts: ImageComponents, hold: PinSet, container: str, config: ContainerConfig, *, comment: str, author: str
 ) -> StoredImage:
-    """An image one layer above the container's own; `config` is complete already."""
+    """Create an image by adding one layer to the container's image. `config` must already be complete."""
     record = parts.roots.record(container)
     hold.add(*record.chains)
     base = parts.catalog[record.image].config if record.image in parts.catalog else None

@@ -1,4 +1,4 @@
-"""What a container changed (`docker diff`) and how much space its writable layer takes, read from the overlay's upper folder."""
+"""Computes `docker diff` and the size of a container's writable layer from the overlay's upper directory."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MODIFIED, ADDED, DELETED = 0, 1, 2
 
 
 def list_changes(upper: Path, lowers: Sequence[Path]) -> list[FileChange]:
-    """Changes by path, as Docker's overlay driver reports them; `lowers` highest first. Blocks: call it in a thread."""
+    """List changes by path, as Docker's overlay driver does. `lowers` is highest first. Blocking: call it in a thread."""
     found: dict[str, int] = {}
     with ExitStack() as stack:
         below = [_open_directory(folder, stack) for folder in lowers]
@@ -38,7 +38,7 @@ def _open_directory(folder: Path, stack: ExitStack) -> int:
 
 
 def disk_usage(folder: Path) -> int:
-    """Bytes of all files below `folder`, hard links once. Blocks: call it in a thread."""
+    """Return the total bytes of files under `folder`, counting hard links once. Blocking: call it in a thread."""
     seen: set[tuple[int, int]] = set()
     total = 0
     for _, status in _walk(folder, ""):
@@ -50,7 +50,7 @@ def disk_usage(folder: Path) -> int:
 
 
 def _walk(folder: Path, prefix: str) -> Iterator[tuple[str, os.stat_result]]:
-    """(path with a leading slash, status) of everything below; what vanishes meanwhile is left out."""
+    """Yield (path with a leading slash, stat result) recursively, skipping entries that are deleted during the scan."""
     pending = [(str(folder), prefix)]
     while pending:
         place, above = pending.pop()
@@ -69,7 +69,7 @@ def _walk(folder: Path, prefix: str) -> Iterator[tuple[str, os.stat_result]]:
 
 
 def _change_kind(upper: Path, lowers: Sequence[int], path: str, status: os.stat_result) -> int | None:
-    """None for a folder that is in the upper only because something below it changed."""
+    """Classify a change. Return None for a directory that was copied up only because a descendant changed."""
     if _is_whiteout(status):
         return DELETED
     below = _stat_in_lowers(lowers, path.lstrip("/"))
@@ -85,7 +85,7 @@ def _change_kind(upper: Path, lowers: Sequence[int], path: str, status: os.stat_
 
 
 def _stat_in_lowers(lowers: Sequence[int], path: str) -> os.stat_result | None:
-    """What the layers show at `path`, as overlayfs would merge them."""
+    """Stat `path` in the lower layers as overlayfs would merge them."""
     for lower in lowers:
         try:
             status = lstat_without_links(lower, path)
@@ -102,7 +102,7 @@ def _stat_in_lowers(lowers: Sequence[int], path: str) -> os.stat_result | None:
 
 
 def _hides_lower_layers(lower: int, path: str) -> bool:
-    """True where this layer hides the layers below it at `path`: a parent is opaque, or no folder."""
+    """Return whether this layer hides `path` in the layers below it, because a parent is opaque or not a directory."""
     while path := os.path.dirname(path):
         try:
             status = lstat_without_links(lower, path)

@@ -1,7 +1,7 @@
-"""Which form new layers get: one EROFS image each where the kernel mounts such a file as it is, else extracted files.
+"""Chooses the format of new layers: EROFS images if the kernel can mount them from a file, and otherwise extracted files.
 
-An image is written in one go and removed by one unlink; nothing is extracted. Linux mounts images in files from 6.12 on, from
-file systems that have a page cache of their own kind (ext4, xfs, btrfs; not tmpfs). So it is tried.
+An image is written in one pass and removed with one unlink. File-backed mounts need Linux 6.12 and a suitable file system (ext4,
+xfs or btrfs, but not tmpfs), so support is detected with a test mount.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from worker.images.tar.tarformat import end_of_archive
 
 
 async def choose_layer_format(layout: StorageLayout, wanted: str) -> str:
-    """`wanted`: files, erofs or auto. Raises ShoalError where images are wanted and cannot be mounted."""
+    """Resolve the setting `wanted` (files, erofs or auto). Raises ShoalError if erofs is requested but cannot be mounted."""
     if wanted == FORMAT_FILES:
         return FORMAT_FILES
     probe = layout.create_temp_layer_dir()

@@ -1,6 +1,7 @@
-"""An archive in the pipe between the daemon and a child: pieces of data, and runs of zeroes as their length alone.
+"""Frames an archive on the pipe between the daemon and a child process, run-length encoding zeroes.
 
-Docker's clients send and expect every zero of a sparse file. So only the daemon's socket has to carry them. Standard library only.
+Docker clients send and expect every zero of a sparse file. With framing, only the daemon's socket has to carry them. Uses only
+the standard library.
 """
 
 from __future__ import annotations
@@ -10,21 +11,19 @@ from collections.abc import Callable, Iterator
 
 from worker.images.tar.sparse import ZERO_BUFFER
 
-FRAME_HEADER = struct.Struct(">cQ")  # which of these two, and how many bytes
-DATA_FRAME, ZEROES_FRAME = b"\xfe", b"\xff"  # no text begins so
-_MAX_PENDING_ZEROES = (
-    64 << 20
-)  # bytes of zeroes that are held back: the reader may have something to say of what it has got
+FRAME_HEADER = struct.Struct(">cQ")  # frame type and byte count
+DATA_FRAME, ZEROES_FRAME = b"\xfe", b"\xff"  # never the first byte of UTF-8 text
+_MAX_PENDING_ZEROES = 64 << 20  # bytes; flushed at this size so the reader can report errors early
 
 
 class FrameEncoder:
-    """Frames for an archive's pieces, in their order; `rest()` after the last one."""
+    """Encodes consecutive chunks of an archive as frames. Call `flush()` after the last chunk."""
 
     def __init__(self) -> None:
         self._pending_zeroes = 0
 
     def encode(self, piece: bytes) -> bytes:
-        """Empty while zeroes add up."""
+        """Return the frames for a chunk, or b"" while zeroes are accumulating."""
         if piece is ZERO_BUFFER or ZERO_BUFFER.startswith(piece):
             self._pending_zeroes += len(piece)
             return self.flush() if self._pending_zeroes >= _MAX_PENDING_ZEROES else b""
@@ -36,7 +35,7 @@ class FrameEncoder:
 
 
 def decode_frames(read: Callable[[int], bytes]) -> Iterator[bytes]:
-    """The archive again. `read` gives so many bytes, less only at the end."""
+    """Yield the original archive. `read(n)` must return n bytes, or fewer only at EOF."""
     while len(head := read(FRAME_HEADER.size)) == FRAME_HEADER.size:
         kind, count = FRAME_HEADER.unpack(head)
         if kind == DATA_FRAME:
@@ -46,6 +45,6 @@ def decode_frames(read: Callable[[int], bytes]) -> Iterator[bytes]:
 
 
 def iter_zeroes(count: int, piece: bytes) -> Iterator[bytes]:
-    """So many, as that piece of zeroes again and again."""
+    """Yield `count` zero bytes by repeating the all-zero buffer `piece`."""
     for left in range(count, 0, -len(piece)):
-        yield piece[:left]  # no copy where that is all of it
+        yield piece[:left]  # a full slice is not copied

@@ -1,8 +1,8 @@
-"""Garbage collection: layers and blobs that no image, container or work under way names any more are removed.
+"""Removes layers and blobs that no image, container or operation in progress references.
 
-What an unfinished pull has made counts as named for a while, so that the next attempt goes on from there. Blobs
-that were fetched only to pass them on are cached: of those that nobody names, the ones used last stay while there is room.
-Nothing is deleted by hand elsewhere: whoever drops a reference calls collect().
+An unfinished pull holds a lease on its data for a limited time, so that the next attempt can resume. Blobs fetched only to be
+served to others are cached: the most recently used unreferenced ones are kept while space permits. No other module deletes layers
+or blobs; code that drops a reference calls collect().
 """
 
 from __future__ import annotations
@@ -32,7 +32,10 @@ class _CachedBlob(NamedTuple):
 
 
 class GarbageCollector:
-    """`cache_limit`: bytes of cached blobs that stay at most, and never more than a tenth of what is free without them."""
+    """Collects unreferenced layers and blobs.
+
+    Cached blobs may use at most `cache_limit` bytes, and at most a tenth of the space that would be free without them.
+    """
 
     def __init__(
         self,
@@ -50,12 +53,12 @@ class GarbageCollector:
         self._pins = pins
         self._cache_limit = cache_limit
         self.leases = PullLeases(layout, pins)
-        self.blob_root_providers: list[Callable[[], Iterable[str]]] = []  # others who name blobs
-        self.layer_root_providers: list[Callable[[], Iterable[str]]] = []  # others who name layers, by chain id
+        self.blob_root_providers: list[Callable[[], Iterable[str]]] = []  # return digests to keep
+        self.layer_root_providers: list[Callable[[], Iterable[str]]] = []  # return chain ids to keep
 
     async def clean_up_on_start(self) -> None:
-        """What a crash left: uploads, layers on their way in or out. Then all else that nobody names."""
-        halves = self._layout.blobs.glob(".*.new")  # that were still written
+        """Remove uploads and temporary layers left by a crash, then everything that is unreferenced."""
+        halves = self._layout.blobs.glob(".*.new")  # partially written blobs
         for folder in (*self._layout.layers.glob("tmp-*"), *self._layout.uploads.iterdir(), *halves):
             await remove_tree(folder)
         known = {self._layout.layer(layer.chain) for layer in self._layers.all()}
@@ -66,24 +69,24 @@ class GarbageCollector:
         await self.collect()
 
     def cached_bytes(self) -> int:
-        """Bytes of the blobs that nobody names and that are kept nevertheless."""
+        """Return the total bytes of unreferenced blobs that are kept as cache."""
         return sum(blob.size for blob in self._cached_blobs(self._referenced_digests()))
 
     async def trim(self) -> None:
-        """Let go of what was left unfinished long ago, and of the cached blobs for which there is no room any more."""
+        """Collect garbage if a pull lease has expired or the cache exceeds its limit."""
         expired, cached = self.leases.expire(), self._cached_blobs(self._referenced_digests())
         if expired or sum(blob.size for blob in cached) > self._cache_budget(cached):
             await self.collect()
 
     async def collect(self, *, cached: bool = False) -> list[str]:
-        """Remove what nobody names, with all that is `cached`; return the chain ids of the removed layers, highest first."""
+        """Remove unreferenced data, including the cache if `cached` is set. Return the removed chain ids, highest first."""
         removed, graves = self._detach(everything=cached)
         if graves:
             await remove_tree(*graves)
         return removed
 
     def _detach(self, *, everything: bool) -> tuple[list[str], list[Path]]:
-        """In one step without waiting: what is chosen here cannot be named by anybody meanwhile."""
+        """Move garbage out of the store. This never awaits, so nothing selected can gain a reference in the meantime."""
         live = set(self._live_chains())
         dead = [layer for layer in self._layers.all() if layer.chain not in live and layer.chain not in self._pins]
         dead.sort(key=lambda layer: self._depth(layer.chain), reverse=True)
@@ -92,7 +95,7 @@ class GarbageCollector:
         return [layer.chain for layer in dead], graves
 
     def _detach_blobs(self, *, everything: bool) -> list[Path]:
-        """Moved aside here, removed later: unlinking a large file takes its time."""
+        """Rename dead blobs for later removal, because unlinking a large file is slow."""
         leased, live = self.leases.leased_digests(), self._referenced_digests()
         cached = [] if everything else self._cached_blobs(live)
         stays, room = set[Path](), self._cache_budget(cached)
@@ -110,7 +113,7 @@ class GarbageCollector:
         return {*self._live_blobs(), *self.leases.leased_digests()}
 
     def _cached_blobs(self, live: set[str]) -> list[_CachedBlob]:
-        """Those used last first."""
+        """Return the unreferenced cached blobs, most recently used first."""
         found = []
         for digest, path in self._layout.all_blobs():
             if not self._is_needed(digest, live) and (status := path.stat()).st_mode & CACHED_MODE_BIT:
@@ -118,7 +121,7 @@ class GarbageCollector:
         return sorted(found, key=lambda blob: blob.used, reverse=True)
 
     def _cache_budget(self, cached: list[_CachedBlob]) -> int:
-        """What cached blobs may take together."""
+        """Return the total bytes that cached blobs are allowed to use."""
         return min(self._cache_limit, (self._layout.free_bytes() + sum(blob.size for blob in cached)) // 10)
 
     def _is_needed(self, digest: str, live: set[str]) -> bool:
@@ -152,23 +155,23 @@ class GarbageCollector:
 
 
 class PullLeases:
-    """What an unfinished pull has made already, so that it can go on later, also after a crash: one file for each image on its way."""
+    """Protects the data of unfinished pulls, so that they can resume even after a crash. Each image has one lease file."""
 
     def __init__(self, layout: StorageLayout, pins: PinRegistry) -> None:
         self._layout = layout
         self._pins = pins
 
     def acquire(self, image: str, names: Iterable[str]) -> None:
-        """Name the chain ids and digests that the image (its config's digest) is to have."""
+        """Lease the chain ids and digests that the image (identified by its config digest) will need."""
         with translate_disk_full("the image"):
             write_file(self._layout.leases / f"{image.removeprefix('sha256:')}.json", msgspec.json.encode(list(names)))
 
     def release(self, image: str) -> None:
-        """Idempotent."""
+        """Release the image's lease. Idempotent."""
         (self._layout.leases / f"{image.removeprefix('sha256:')}.json").unlink(missing_ok=True)
 
     def release_idle(self) -> None:
-        """All whose pull is not under way now."""
+        """Release the leases of all pulls that are not running."""
         for file in self._idle_lease_files():
             file.unlink()
 
@@ -176,14 +179,14 @@ class PullLeases:
         return [file for file in self._layout.leases.glob("*.json") if f"sha256:{file.stem}" not in self._pins]
 
     def expire(self) -> bool:
-        """End those whose pull was not tried again for long; say whether there were any."""
+        """Release idle leases older than `_LEASE_TTL`, and return whether there were any."""
         old = [file for file in self._idle_lease_files() if time.time() - file.stat().st_mtime > _LEASE_TTL]
         for file in old:
             file.unlink()
         return bool(old)
 
     def leased_digests(self) -> set[str]:
-        """All that some lease names."""
+        """Return all leased chain ids and digests."""
         found: set[str] = set()
         for file in self._layout.leases.glob("*.json"):
             found.update(msgspec.json.decode(file.read_bytes(), type=list[str]))

@@ -1,6 +1,6 @@
-"""The lowest layer of every container: the mount points that a container's start needs and an image may lack.
+"""Creates the init layer, which provides the mount points that a container needs and its image may lack.
 
-Being below the image it never hides what the image has, and what it adds shows neither in `docker diff` nor in a commit.
+It is the lowest layer, so it never hides the image's files, and its contents appear in neither `docker diff` nor a commit.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _INIT_FILES = (".dockerenv", "dev/console", "etc/hostname", "etc/hosts", "etc/re
 
 
 def make_init_layer(layout: StorageLayout) -> None:
-    """Make it anew at each start: nothing in it is worth keeping, and a half made one heals."""
+    """Create the init layer. This runs at every start, which also repairs a partially created one."""
     folder = layout.layers / INIT_LINK
     for name in ("", *_INIT_DIRECTORIES):
         (folder / name).mkdir(mode=0o755, exist_ok=True)
@@ -36,7 +36,7 @@ def make_init_layer(layout: StorageLayout) -> None:
 
 
 async def check_storage(layout: StorageLayout) -> None:
-    """Try what layers and writable roots need of the file system. Raises ShoalError saying what it lacks."""
+    """Verify that the file system supports layers and overlay mounts. Raises ShoalError describing what is missing."""
     mounter = LayerMounter(layout.links)
     try:
         probe = layout.create_temp_layer_dir()

@@ -1,6 +1,6 @@
-"""Runs file work in child processes (worker/images/child.py): the daemon's side of their protocol.
+"""Runs file system jobs in child processes. This is the daemon's side of the protocol in worker/images/child.py.
 
-Bytes go in from a file or a stream and come out as a stream; nothing is held in memory beyond a pipe's worth.
+Input is a file or a stream and output is a stream, so no more than a pipe buffer is held in memory.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from worker.images.frames import DATA_FRAME, FRAME_HEADER, ZEROES_FRAME, FrameEn
 
 _PACKAGE_ROOT = str(Path(__file__).resolve().parents[2])
 _CHUNK_SIZE = 1 << 18
-_ZERO_CHUNK = bytes(_CHUNK_SIZE)  # about what a socket takes at once: asyncio copies the rest
-_MAX_RESPONSE_BYTES = 64 << 20  # bytes of an answer: the index of an archive with 100,000 members fits
-# glibc would give the memory of each piece back to the kernel, and get it again page by page for the next one.
+_ZERO_CHUNK = bytes(_CHUNK_SIZE)  # about one socket write; asyncio would copy any excess
+_MAX_RESPONSE_BYTES = 64 << 20  # fits the index of an archive with 100,000 members
+# Without these, glibc returns each chunk's memory to the kernel and faults it in again for the next chunk.
 _MALLOC_TUNING_ENV = {"MALLOC_MMAP_THRESHOLD_": str(2 << 20), "MALLOC_TRIM_THRESHOLD_": str(4 << 20)}
 _INCOMPLETE_MESSAGE = "packing the files failed on the way: the archive is not complete"
 _ERRORS_BY_CODE = {
@@ -37,9 +37,9 @@ JobInput = AsyncIterator[bytes] | Path | None
 
 
 async def run_job(do: str, source: JobInput = None, **job: Any) -> Any:
-    """Run a job to its end and return what it answers. Raises the error that it reports.
+    """Run a job to completion and return its result, or raise the error that it reports.
 
-    Jobs that depend on no client's speed take turns: one per processor.
+    Jobs that do not depend on a client's speed are limited to one per CPU.
     """
     if source is None or isinstance(source, Path):
         async with _job_semaphore():
@@ -69,7 +69,7 @@ async def _run(do: str, source: JobInput, job: dict[str, Any]) -> Any:
 
 @asynccontextmanager
 async def stream_job(do: str, **job: Any) -> AsyncIterator[tuple[Any, AsyncGenerator[bytes, None]]]:
-    """Start a job whose answer is followed by bytes: (answer, chunks). Leaving early ends the child."""
+    """Start a job whose result is followed by a stream, and yield (result, chunks). Exiting early kills the child."""
     process = await _start({"do": do, "frames": True, **job}, None)
     try:
         yield await _read_result(process), _read_output(process)
@@ -100,7 +100,7 @@ async def _spawn(job: dict[str, Any], stdin: int) -> Process:
 
 
 async def _feed_and_read_result(process: Process, source: AsyncIterator[bytes]) -> Any:
-    """Write the source to the child while waiting for its answer: it may refuse the rest at any time."""
+    """Write the source to the child while awaiting its result, because it may reject the input at any point."""
     failures: list[errors.ShoalError] = []
     answer: Any = None
     async with asyncio.TaskGroup() as group:
@@ -116,7 +116,7 @@ async def _feed_and_read_result(process: Process, source: AsyncIterator[bytes]) 
 
 
 async def _write_input(process: Process, source: AsyncIterator[bytes], failures: list[errors.ShoalError]) -> None:
-    """A source that fails ends the child: half an archive must never look like a whole one."""
+    """Write the source to stdin. If the source fails, kill the child, so that a partial archive is never taken as complete."""
     assert process.stdin is not None
     try:
         async for chunk in source:
@@ -124,7 +124,7 @@ async def _write_input(process: Process, source: AsyncIterator[bytes], failures:
                 process.stdin.write(chunk)
                 await process.stdin.drain()
             except (BrokenPipeError, ConnectionResetError):
-                return  # the child refused the rest: its answer says why
+                return  # the child rejected the input; its response has the reason
         process.stdin.close()
     except errors.ShoalError as error:
         failures.append(error)
@@ -140,7 +140,7 @@ async def _read_result(process: Process) -> Any:
 
 
 async def read_line(stream: asyncio.StreamReader) -> bytes:
-    """Up to the end of a line, however short the stream's buffer; less at the stream's end. Raises ShoalError where it is too long."""
+    """Read one line regardless of the stream's buffer limit, or a partial line at EOF. Raises ShoalError if it is too long."""
     line = bytearray()
     while len(line) <= _MAX_RESPONSE_BYTES:
         try:
@@ -153,7 +153,7 @@ async def read_line(stream: asyncio.StreamReader) -> bytes:
 
 
 def parse_job_result(line: bytes) -> Any:
-    """What a child's answer holds. Raises the error that it tells of."""
+    """Return the result in a child's response line, or raise the error that it reports."""
     answer = json.loads(line)
     if "error" in answer:
         raise _ERRORS_BY_CODE.get(answer["error"], errors.ShoalError)(answer["message"])
@@ -161,14 +161,14 @@ def parse_job_result(line: bytes) -> Any:
 
 
 def child_environment() -> dict[str, str]:
-    """What a child process in Python needs to find this package."""
+    """Return the environment that a Python child process needs to import this package."""
     return {"PYTHONPATH": _PACKAGE_ROOT, "PYTHONUTF8": "1"}
 
 
 async def _read_output(process: Process) -> AsyncGenerator[bytes, None]:
-    """The bytes behind the answer. Raises ShoalError where the child failed on its way: what came is not complete."""
+    """Yield the stream that follows the result. Raises ShoalError if the child fails before completing it."""
     assert process.stdout is not None
-    with suppress(asyncio.IncompleteReadError):  # the end; its status says whether that is too early
+    with suppress(asyncio.IncompleteReadError):  # EOF; the exit status shows if it was premature
         while True:
             kind, count = FRAME_HEADER.unpack(await process.stdout.readexactly(FRAME_HEADER.size))
             if kind == DATA_FRAME:
@@ -176,8 +176,8 @@ async def _read_output(process: Process) -> AsyncGenerator[bytes, None]:
             elif kind == ZEROES_FRAME:
                 for piece in iter_zeroes(count, _ZERO_CHUNK):
                     yield piece
-                    await asyncio.sleep(0)  # a client that keeps up never makes its writer wait
-            else:  # its words about an error
+                    await asyncio.sleep(0)  # yield to the loop: a fast client never blocks us
+            else:  # an error response instead of a frame
                 raise errors.ShoalError(_INCOMPLETE_MESSAGE)
     if await process.wait() != 0:
         raise errors.ShoalError(_INCOMPLETE_MESSAGE)

@@ -1,6 +1,6 @@
-"""Layers: each extracted once per chain id, whatever images share it. Who still needs one is worker/images/garbage.py's.
+"""Stores unpacked layers, once per chain id however many images share them. Deletion is left to worker/images/garbage.py.
 
-A chain id names a layer together with all below it (OCI image specification).
+A chain id identifies a layer together with all layers below it (OCI image specification).
 """
 
 from __future__ import annotations
@@ -27,8 +27,11 @@ _LINK_ALPHABET = "abcdefghijklmnopqrstuvwxyz0123456789"
 
 
 class Layer(msgspec.Struct, frozen=True, kw_only=True):
-    """`size`: bytes of its files; `digest`, `blob_size`, `media_type`: of the blob that holds its tar; `link`: its short name;
-    `form`: how its files are kept."""
+    """Describes a stored layer.
+
+    `size` is the total bytes of its files. `digest`, `blob_size` and `media_type` describe the blob that holds its tar. `link` is
+    its short name for mount options, and `form` is its storage format (files or erofs).
+    """
 
     chain: str
     parent: str  # chain id of the layer below, empty for the lowest
@@ -42,7 +45,7 @@ class Layer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def chain_ids(diff_ids: Sequence[str]) -> list[str]:
-    """The chain id of each layer, lowest first."""
+    """Return the chain id of each layer, lowest first."""
     chains: list[str] = []
     for diff_id in diff_ids:
         chains.append(_chain_id(chains[-1] if chains else "", diff_id))
@@ -50,7 +53,7 @@ def chain_ids(diff_ids: Sequence[str]) -> list[str]:
 
 
 class DigestMismatch(InvalidArgument):
-    """A blob's bytes are not those that its digest names."""
+    """A blob's content does not match its digest."""
 
 
 class LayerStore:
@@ -60,11 +63,11 @@ class LayerStore:
         self._format = FORMAT_FILES
 
     def start_up(self, form: str) -> None:
-        """Find the layers that are complete; only those have a name that is not tmp-*. New ones get the `form`."""
+        """Load all complete layers (those not named tmp-*) and set the format for new ones."""
         self._format = form
         for record in self._layout.layers.glob("*/layer.json"):
             if record.parent.name.startswith("tmp-"):
-                continue  # its daemon died just before it had its name
+                continue  # the daemon died just before renaming it
             layer = msgspec.json.decode(record.read_bytes(), type=Layer)
             self._layers[layer.chain] = layer
         links = {layer.link for layer in self._layers.values()}
@@ -82,26 +85,27 @@ class LayerStore:
         return self._layers[chain]
 
     def diff_dir(self, chain: str) -> Path:
-        """Where its files are, of an image while it is mounted (mounted.py)."""
+        """Return the directory with the layer's files. For an EROFS layer, it is populated only while mounted."""
         return self._layout.diff_dir(chain)
 
     async def extract(self, hold: PinSet, parent: str, source: JobInput, *, diff_id: str = "") -> Layer:
-        """Make the layer that `source` (a tar, plain or compressed) is, above the chain `parent`, which `hold` pins.
+        """Create a layer from `source` (a tar, optionally compressed) on top of the chain `parent`, which `hold` must pin.
 
-        The new layer is pinned too. Raises InvalidArgument where it is not the one that `diff_id` asks for.
+        The new layer is pinned too. Raises InvalidArgument if it does not match `diff_id`.
         """
         return await self._create_with_job(hold, "layer", parent, source, diff_id, max_bytes=self._layout.free_bytes())
 
     async def commit(self, hold: PinSet, parent: str, upper: Path) -> Layer:
-        """Make a layer of what an overlay's upper folder holds."""
+        """Create a layer from an overlay's upper directory."""
         return await self._create_with_job(hold, "commit", parent, None, "", upper=str(upper))
 
     async def extract_download(
         self, hold: PinSet, parent: str, blob: Path, growth: AsyncIterator[bytes], *, digest: str, diff_id: str
     ) -> Layer:
-        """Make the layer of a blob that still arrives in the file `blob`, which then becomes the store's.
+        """Create a layer from a blob that is still downloading to the file `blob`, then move that file into the store.
 
-        `growth` tells how much of it is there (layerwork.follow). Raises WrongDigest where the bytes are not those of `digest`.
+        `growth` reports how many bytes are available (see `read_growing_file`). Raises DigestMismatch if they do not match
+        `digest`.
         """
         room = self._layout.free_bytes()
         return await self._create_with_job(
@@ -133,9 +137,10 @@ class LayerStore:
                 await remove_tree(folder)
 
     async def adopt_extracted(self, hold: PinSet, parent: str, diff: Path, blob: Path, made: dict[str, Any]) -> Layer:
-        """Make a layer of the extracted folder `diff` and its packed `blob`, which become the store's where it is a new one.
+        """Create a layer by moving the extracted directory `diff` and its packed `blob` into the store.
 
-        `made`: diff_id, digest, blob_size, size. Where the store has that layer already nothing is taken. Both are on the disk.
+        Both must already be synced to disk. If the layer exists, neither is moved. `made` has the keys diff_id, digest, blob_size
+        and size.
         """
         chain = _chain_id(parent, made["diff_id"])
         hold.add(chain, made["digest"])
@@ -154,7 +159,7 @@ class LayerStore:
                     await remove_tree(folder)
 
     async def _install(self, folder: Path, layer: Layer, blob: Path) -> Layer:
-        """Give the finished layer its name. Two makers of the same layer may meet here: the first one wins."""
+        """Rename a finished layer into place. If the same layer is created concurrently, the first one wins."""
         await asyncio.to_thread(self._write_blob_and_record, folder, layer, blob)
         if layer.chain in self._layers:
             return self._layers[layer.chain]
@@ -170,13 +175,13 @@ class LayerStore:
         write_file(folder / "layer.json", msgspec.json.encode(layer))
 
     def new_link_name(self) -> str:
-        """A short name that nothing has."""
+        """Return an unused short link name."""
         while os.path.lexists(self._layout.links / (name := "".join(secrets.choice(_LINK_ALPHABET) for _ in range(4)))):
             pass
         return name
 
     def detach(self, chain: str) -> Path:
-        """Take the layer out of the store at once; the caller removes the folder that is returned."""
+        """Remove the layer from the store immediately, and return a directory for the caller to delete."""
         layer = self._layers.pop(chain)
         grave = self._layout.temp_layer_path()
         os.rename(self._layout.layer(chain), grave)

@@ -1,4 +1,4 @@
-"""The work on one layer's bytes, from a stream to a folder and a blob, with both digests. Runs in child processes."""
+"""Unpacks a layer stream, writes its blob and computes both digests. Runs in child processes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ _MAGIC_LENGTH = 16  # bytes
 
 
 class LayerResult(NamedTuple):
-    """What a layer turned out to be. `digest`, `blob_size`, `media_type` are of the blob, `diff_id` and `size` of the plain tar's files."""
+    """Describes an unpacked layer.
+
+    `digest`, `blob_size` and `media_type` refer to the blob; `diff_id` and `size` to the uncompressed tar and its files.
+    """
 
     diff_id: str
     digest: str
@@ -39,7 +42,7 @@ class LayerResult(NamedTuple):
 
 
 class BlobWriter:
-    """A new file for a blob, with its digest and size; the caller renames or removes it."""
+    """Writes a new blob file and computes its digest and size. The caller renames or removes the file."""
 
     def __init__(self, path: Path) -> None:
         self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
@@ -62,9 +65,10 @@ class BlobWriter:
 def unpack_and_store_layer(
     chunks: Iterator[bytes], folder: Path, blob: Path, options: ExtractOptions, form: str
 ) -> LayerResult:
-    """Lay a layer (of any compression) down in the new `folder`, or beside it, and keep its bytes as the new file `blob`.
+    """Unpack a layer with any supported compression (see `unpack_tar`) and store its archive in the new file `blob`.
 
-    gzip and zstd bytes are kept as they come; others are kept as gzip. Both are on the disk when this returns.
+    gzip and zstd streams are stored unchanged; others are compressed with gzip. The layer and the blob are synced before this
+    returns.
     """
     start = read_magic(chunks)
     kept = {"gzip": GZIP_LAYER, "zstd": ZSTD_LAYER}.get(detect_compression(start))
@@ -79,7 +83,7 @@ def unpack_and_store_layer(
         plain = _tee(decompress(start, chunks), squeeze)
     made = unpack_tar(_tee(plain, digest.update), folder, options, form)
     if kept:
-        deque(raw, maxlen=0)  # bytes behind the compressed stream's end belong to the blob
+        deque(raw, maxlen=0)  # trailing bytes after the compressed stream are part of the blob
     else:
         squeeze(b"")
     blob_digest = writer.finish()
@@ -89,21 +93,21 @@ def unpack_and_store_layer(
 
 
 def unpack_layer(chunks: Iterator[bytes], folder: Path, options: ExtractOptions, form: str) -> LayerResult:
-    """The same for a layer whose blob is kept by somebody else."""
+    """Unpack a layer whose blob is stored by the caller."""
     start = read_magic(chunks)
     tally = _DigestCounter()
     tally.write(start)
     raw = _tee(chunks, tally.write)
     digest = hashlib.sha256()
     made = unpack_tar(_tee(decompress(start, raw), digest.update), folder, options, form)
-    deque(raw, maxlen=0)  # bytes behind the compressed stream's end belong to the blob
+    deque(raw, maxlen=0)  # trailing bytes after the compressed stream are part of the blob
     kind = {"gzip": GZIP_LAYER, "zstd": ZSTD_LAYER}.get(detect_compression(start), PLAIN_LAYER)
     diff_id = "sha256:" + digest.hexdigest()
     return LayerResult(diff_id, tally.digest, kind, tally.size, made.size, made.entries)
 
 
 def pack_layer(plain: Iterator[bytes], blob: Path) -> tuple[str, str, int]:
-    """Keep a plain tar as the new gzip file `blob`, which is on the disk when this returns: (diff id, digest, bytes of the blob)."""
+    """Compress a tar into the new gzip file `blob` and sync it. Return (diff id, digest, blob size)."""
     writer, digest = BlobWriter(blob), hashlib.sha256()
     squeeze = _gzip_writer(writer)
     deque(_tee(_tee(plain, digest.update), squeeze), maxlen=0)
@@ -113,7 +117,7 @@ def pack_layer(plain: Iterator[bytes], blob: Path) -> tuple[str, str, int]:
 
 
 class _DigestCounter:
-    """Digest and size of what passes."""
+    """Computes the digest and size of the data written to it."""
 
     def __init__(self) -> None:
         self._hash = hashlib.sha256()
@@ -129,7 +133,11 @@ class _DigestCounter:
 
 
 def read_growing_file(path: Path, announcements: int) -> Iterator[bytes]:
-    """The bytes of a file that still grows: lines on the descriptor `announcements` say how many there are, its end that these are all."""
+    """Yield the bytes of a file that is still being written.
+
+    Each line on the descriptor `announcements` is the number of bytes available so far. EOF on it means that the file is
+    complete.
+    """
     with open(path, "rb", buffering=0) as file, open(announcements, "rb", buffering=0, closefd=False) as lines:
         position, text = 0, b""
         while told := lines.read(4096):
@@ -144,7 +152,7 @@ def read_growing_file(path: Path, announcements: int) -> Iterator[bytes]:
 
 
 def unpack_tar(plain: Iterator[bytes], folder: Path, options: ExtractOptions, form: str) -> TarExtractor | InodeTree:
-    """A layer's plain tar, as files in the new `folder` or as an image beside it, for which it is the mount point."""
+    """Unpack a tar as files in the new `folder`, or as a sibling EROFS image with `folder` as its mount point."""
     if form == FORMAT_FILES:
         return extract_tar(plain, folder, options)
     from worker.images.erofs.image import write_erofs_image
@@ -152,12 +160,12 @@ def unpack_tar(plain: Iterator[bytes], folder: Path, options: ExtractOptions, fo
     tree = write_erofs_image(plain, folder.with_name(EROFS_FILENAME), options)
     folder.mkdir()
     os.chown(folder, tree.root.uid, tree.root.gid)
-    folder.chmod(stat.S_IMODE(tree.root.mode))  # as it shows when nothing is mounted
+    folder.chmod(stat.S_IMODE(tree.root.mode))  # match the image's root while unmounted
     return tree
 
 
 def extract_tar(plain: Iterator[bytes], folder: Path, options: ExtractOptions, *, new: bool = True) -> TarExtractor:
-    """Extract a plain tar into the (new) `folder`, which is on the disk when this returns."""
+    """Extract an uncompressed tar into `folder`, creating it if `new` is set, and sync it to disk."""
     if new:
         folder.mkdir(mode=0o755)
     root = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -176,7 +184,7 @@ def read_chunks(file: int) -> Iterator[bytes]:
 
 
 def read_magic(chunks: Iterator[bytes]) -> bytes:
-    """Enough bytes to tell a compression by; none of an empty archive, which has no entries."""
+    """Return enough bytes to detect the compression, or b"" for an empty archive."""
     start = b""
     while len(start) < _MAGIC_LENGTH and (more := next(chunks, b"")):
         start += more
@@ -190,7 +198,7 @@ def _tee(chunks: Iterator[bytes], sink: Callable[[bytes], Any]) -> Iterator[byte
 
 
 def _gzip_writer(writer: BlobWriter) -> Callable[[bytes], None]:
-    """A function that compresses what it is given into `writer`; b"" ends the stream."""
+    """Return a function that compresses its input into `writer`. Passing b"" finishes the stream."""
     from isal import isal_zlib
 
     codec = isal_zlib.compressobj(1, isal_zlib.DEFLATED, 16 + zlib.MAX_WBITS)

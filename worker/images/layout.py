@@ -1,16 +1,16 @@
-"""Where images lie below the daemon's root folder, and how folders are taken away.
+"""Defines the image store's paths under the daemon's root directory, and helpers for disk errors and removal.
 
-images/blobs/sha256/<hex>   layers as they came (gzip, zstd), configs, manifests
-images/records/<hex>.json   one per image: what is not in its config
-images/tags.json            name → image id
-images/tmp/                 uploads on their way
-images/parts/<hex>          blobs that a registry has sent a part of
-images/leases/<hex>.json    what an unfinished pull has made already
-layers/<chain id>/          layer.json, and the layer: extracted once in diff/, or layer.erofs, which is mounted at diff/ while needed
-layers/l/<short>            links to the diff folders, short enough for 500 of them in one mount's options
-layers/tmp-*                layers on their way in or out
-rootfs/<container id>/      diff/, work/, merged/ and rootfs.json; upper, a link to diff/, or the folder itself in older ones
-overlay2, image/overlay2/   links to rootfs/, for monitoring programs that look for containers' files where Docker has them
+images/blobs/sha256/<hex>   layer archives as received (gzip, zstd), configs, manifests
+images/records/<hex>.json   per-image metadata that is not in the config
+images/tags.json            reference → image id
+images/tmp/                 uploads in progress
+images/parts/<hex>          partially downloaded blobs
+images/leases/<hex>.json    data that an unfinished pull needs
+layers/<chain id>/          layer.json, plus extracted files in diff/ or layer.erofs (mounted at diff/ while in use)
+layers/l/<short>            links to the diff directories, short enough to fit 500 in one mount's options
+layers/tmp-*                layers being created or deleted
+rootfs/<container id>/      diff/, work/, merged/, rootfs.json and upper (a link to diff/; a directory in older containers)
+overlay2, image/overlay2/   links to rootfs/, for monitoring tools that expect Docker's layout
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class StorageLayout:
         return self.blobs / digest.removeprefix("sha256:")
 
     def all_blobs(self) -> Iterator[tuple[str, Path]]:
-        """Digest and file of each."""
+        """Yield the digest and path of each blob."""
         yield from ((f"sha256:{file.name}", file) for file in self.blobs.iterdir() if file.name[0] != ".")
 
     def partial_blob(self, digest: str) -> Path:
@@ -92,21 +92,21 @@ class StorageLayout:
         return self.layer(chain) / EROFS_FILENAME
 
     def temp_layer_path(self) -> Path:
-        """A free name that the next start cleans up: renaming to it needs no space on a full disk."""
+        """Return an unused path that is cleaned up at the next start. Renaming to it works even on a full disk."""
         return self.layers / f"tmp-{secrets.token_hex(8)}"
 
     def temp_blob_path(self) -> Path:
         return self.uploads / secrets.token_hex(8)
 
     def free_bytes(self) -> int:
-        """What a new layer may take."""
+        """Return the free space available for a new layer."""
         status = os.statvfs(self.root)
         return status.f_bavail * status.f_frsize
 
 
 @contextmanager
 def translate_disk_full(what: str) -> Iterator[None]:
-    """Turn the kernel's word for a full disk into the user's: NoSpace."""
+    """Translate ENOSPC and EDQUOT into a user-facing NoSpace error."""
     try:
         yield
     except OSError as error:
@@ -118,7 +118,7 @@ def translate_disk_full(what: str) -> Iterator[None]:
 
 
 async def remove_tree(*paths: Path) -> None:
-    """Remove folders with all in them, however deep, and files; stays on their file systems. Idempotent."""
+    """Remove files and directory trees of any depth, without crossing file systems. Idempotent."""
     process = await asyncio.create_subprocess_exec(
         "rm", "-rf", "--one-file-system", "--", *map(str, paths), stderr=asyncio.subprocess.PIPE
     )

@@ -1,4 +1,4 @@
-"""`docker load`: image archives, Docker's (manifest.json) and OCI layouts (index.json), become images of the store."""
+"""Implements `docker load` for Docker archives (manifest.json) and OCI layouts (index.json)."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from worker.images.layout import remove_tree
 from worker.images.parts import ImageComponents
 from worker.images.pins import PinSet
 
-_MAX_JSON_BYTES = 8 << 20  # bytes of a manifest or config
+_MAX_JSON_BYTES = 8 << 20  # limit for a manifest or config
 _INDEX_TYPES = (INDEX_TYPE, "application/vnd.docker.distribution.manifest.list.v2+json")
 _MANIFEST_TYPES = (MANIFEST_TYPE, "application/vnd.docker.distribution.manifest.v2+json")
 _IMAGE_NAME, _REF_NAME = "io.containerd.image.name", "org.opencontainers.image.ref.name"
@@ -36,7 +36,7 @@ _IMAGE_NAME, _REF_NAME = "io.containerd.image.name", "org.opencontainers.image.r
 
 @dataclass(frozen=True)
 class LoadedImage:
-    """An image that is in the store now, with the names that the archive gave it."""
+    """Reports an image that has been stored, with its names from the archive."""
 
     id: str
     names: tuple[Reference, ...]
@@ -44,7 +44,7 @@ class LoadedImage:
 
 @dataclass(frozen=True)
 class LoadProgress:
-    """A layer on its way; `done` of `total` bytes of its member of the archive."""
+    """Reports progress on a layer: `done` of the `total` bytes of its archive member."""
 
     diff_id: str
     done: int
@@ -53,7 +53,7 @@ class LoadProgress:
 
 @dataclass(frozen=True)
 class ArchivedImage:
-    """An image as an archive describes it: checked, but not taken in. `members` are its layers' names in the archive."""
+    """Describes a validated image in an archive that is not stored yet. `members` are the archive names of its layers."""
 
     config: bytes
     members: list[str]
@@ -66,7 +66,7 @@ class ArchivedImage:
 
 
 class ImageArchive:
-    """An uploaded archive that was taken apart: its members by name, each in a file of its own."""
+    """Provides access by name to the members of an uploaded archive, each stored in its own file."""
 
     def __init__(self, folder: Path, index: dict[str, Any]) -> None:
         self._folder = folder
@@ -77,14 +77,14 @@ class ImageArchive:
         return self._resolve(name) in self._files
 
     def member(self, name: str) -> tuple[Path, str]:
-        """(file, digest). Raises InvalidArgument where the archive has no such member."""
+        """Return the member's file and digest. Raises InvalidArgument if it does not exist."""
         entry = self._files.get(self._resolve(name))
         if entry is None:
             raise InvalidArgument(f"the image archive names {name!r}, but does not hold it")
         return self._folder / entry["file"], entry["digest"]
 
     def verified_blob(self, digest: str) -> Path:
-        """A member of an OCI layout by its digest. Raises InvalidArgument where its content is another."""
+        """Return the file of an OCI layout blob. Raises InvalidArgument if its content does not match `digest`."""
         path, found = self.member(_blob_name(digest))
         if found != digest:
             raise InvalidArgument(f"the image archive is damaged: the content of {digest} is {found}")
@@ -112,7 +112,7 @@ class ImageLoader:
     async def load(
         self, hold: PinSet, body: AsyncIterator[bytes], wanted: Callable[[ImageConfig], bool]
     ) -> AsyncGenerator[LoadProgress | LoadedImage, None]:
-        """Take in an archive. Raises InvalidArgument on what is none; images that came before a bad layer stay."""
+        """Load an archive. Raises InvalidArgument if it is invalid; images loaded before a bad layer are kept."""
         folder = self._components.layout.create_upload_dir()
         try:
             index = await run_job("members", body, folder=str(folder), max_bytes=self._components.layout.free_bytes())
@@ -129,7 +129,7 @@ class ImageLoader:
     async def _load_layers(
         self, hold: PinSet, archive: ImageArchive, candidate: ArchivedImage, layers: list[Layer]
     ) -> AsyncIterator[LoadProgress]:
-        """Fill `layers`, lowest first; those that the store has already cost nothing."""
+        """Append the image's layers to `layers`, lowest first, extracting only those that are not stored yet."""
         diff_ids = candidate.diff_ids
         for diff_id, chain, name in zip(diff_ids, chain_ids(diff_ids), candidate.members, strict=True):
             hold.add(chain)
@@ -145,7 +145,7 @@ class ImageLoader:
 
 
 def _select_images(candidates: Sequence[ArchivedImage], wanted: Callable[[ImageConfig], bool]) -> list[ArchivedImage]:
-    """Raises NotFound where none is wanted."""
+    """Return the candidates that `wanted` accepts. Raises NotFound if it rejects all of them."""
     chosen = [candidate for candidate in candidates if wanted(parse_config(candidate.config))]
     if candidates and not chosen:
         raise NotFound("the archive holds no image for the platform that was asked for")
@@ -153,7 +153,7 @@ def _select_images(candidates: Sequence[ArchivedImage], wanted: Callable[[ImageC
 
 
 def read_archived_images(archive: ImageArchive) -> list[ArchivedImage]:
-    """All images of an archive, checked. Raises InvalidArgument."""
+    """Return all images in the archive, validated. Raises InvalidArgument."""
     if "manifest.json" in archive:
         entries = _decode(archive.read_json("manifest.json"), list[_DockerImage])
         candidates = [_from_docker(archive, entry) for entry in entries]
@@ -189,7 +189,7 @@ def _from_oci(archive: ImageArchive, entry: Descriptor) -> ArchivedImage:
 
 
 class _DockerImage(msgspec.Struct, frozen=True, rename="pascal"):
-    """An entry of manifest.json."""
+    """Represents an entry of manifest.json."""
 
     config: str
     repo_tags: list[str] | None = None
@@ -201,7 +201,7 @@ class _Index(msgspec.Struct, frozen=True):
 
 
 def _image_entries(archive: ImageArchive) -> Iterator[Descriptor]:
-    """The images that an OCI layout holds; an index in the index gives the entries that the archive really has."""
+    """Yield the image manifests of an OCI layout, expanding nested indexes and skipping entries whose blobs are absent."""
     pending = [(entry, entry.annotations) for entry in _decode(archive.read_json("index.json"), _Index).manifests]
     for _ in range(1000):
         if not pending:

@@ -1,4 +1,4 @@
-"""What an image is made of and where it came from: its manifest, its platform, the registries that know it."""
+"""Formats an image's manifest, platform and source repositories for the Engine API."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from worker.images.parts import ImageComponents
 
 
 def manifest_descriptor(parts: ImageComponents, stored: StoredImage) -> dict[str, Any]:
-    """Of the image's manifest, in OCI's words."""
+    """Return the OCI descriptor of the image's manifest."""
     return {
         "mediaType": stored.manifest.media_type,
         "digest": stored.record.manifest,
@@ -25,13 +25,13 @@ def image_platform(stored: StoredImage) -> dict[str, str]:
 
 
 def identity_field(parts: ImageComponents, stored: StoredImage) -> dict[str, Any]:
-    """The repositories that the image was pulled from or pushed to, as the field Identity; no field where no registry knows it."""
+    """Return the `Identity` field, which lists the repositories the image was pulled from or pushed to, or {} if there are none."""
     names = dict.fromkeys(name.name for name in parts.catalog.references(stored.id) if name.digest)
     return {"Identity": {"Pull": [{"Repository": name} for name in names]}} if names else {}
 
 
 def manifest_summary(parts: ImageComponents, stored: StoredImage, containers: Sequence[str]) -> dict[str, Any]:
-    """The image's one manifest as the Engine API lists those of an index; sizes in bytes."""
+    """Return the Engine API's manifest summary for the image's single manifest. Sizes are in bytes."""
     target = manifest_descriptor(parts, stored)
     content = target["size"] + stored.manifest.config.size + sum(layer.size for layer in stored.manifest.layers)
     unpacked = parts.catalog.size(stored)

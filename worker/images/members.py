@@ -1,6 +1,6 @@
-"""Takes the outer archive of `docker load` apart: each file into a numbered one, named by the index that comes back.
+"""Splits the outer archive of `docker load` into numbered files and returns an index of them.
 
-Names of the archive are never used as paths. Runs in child processes.
+Member names are never used as paths. Runs in child processes.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from worker.images.tar.tarread import DataReader, TarSource, read_entries
 
 
 def split_archive(chunks: Iterator[bytes], folder: Path, max_bytes: int) -> dict[str, Any]:
-    """{"files": {name: {"file", "size", "digest"}}, "links": {name: name}}; the files are in `folder`, which must exist."""
+    """Write the members into the existing `folder` and return {"files": {name: {"file", "size", "digest"}}, "links": {name: target}}."""
     files: dict[str, dict[str, Any]] = {}
     size = 0
     links: dict[str, str] = {}

@@ -1,6 +1,7 @@
-"""Layers that are images, mounted while a container's root stands on them: by all the same mount, so that they share memory.
+"""Keeps EROFS layers mounted while a root file system uses them. Containers share one mount per layer, and thus its page cache.
 
-What is mounted lies in the kernel's table; who needs it follows from the roots that are mounted.
+No state is persisted: mounts are read from the kernel's mount table, and reference counts are derived from the mounted root file
+systems.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ class ErofsMounts:
         self._lock = asyncio.Lock()
 
     async def start_up(self, used: Iterable[Sequence[str]]) -> None:
-        """`used`: the chains of each root that is mounted. Mounts that none of them needs are taken off."""
+        """Rebuild reference counts from `used`, the chain ids of each mounted root, and unmount unused layers."""
         for chains in used:
             self._ref_counts.update(self._erofs_chains(chains))
         by_point = {self._layout.diff_dir(layer.chain).resolve(): layer.chain for layer in self._layers.all()}
@@ -39,7 +40,7 @@ class ErofsMounts:
                 await lazy_unmount(point)
 
     async def acquire(self, chains: Sequence[str]) -> None:
-        """Have these layers' files in their folders until drop() was called as often."""
+        """Mount these layers and keep them mounted until a matching release()."""
         async with self._lock:
             held: list[str] = []
             try:

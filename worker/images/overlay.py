@@ -1,8 +1,7 @@
-"""Mounting layers' images and stacks of layers with overlayfs, and finding out what is mounted.
+"""Mounts EROFS images and overlayfs layer stacks, and lists existing mounts.
 
-mount(2) takes one page of options. 500 layers fit because the mounting thread has a working directory of its own, the
-folder of short links, and names everything relative to it: no kernel newer than 4.19 is needed, and no character of a
-path needs escaping.
+mount(2) accepts one page of options. To fit 500 layers, the mounting thread has its own working directory, the directory of short
+links, and uses relative paths. This works on Linux 4.19 and avoids escaping any path characters.
 """
 
 from __future__ import annotations
@@ -32,14 +31,12 @@ from worker.runtime.syscalls import (
     unshare,
 )
 
-MAX_LAYERS = 500  # overlayfs's own limit, which the init layer counts to
-_OVERLAY_OPTIONS = (
-    "index=off,metacopy=off,redirect_dir=off"  # an upper folder means the same to every other reader of it
-)
+MAX_LAYERS = 500  # overlayfs's limit, including the init layer
+_OVERLAY_OPTIONS = "index=off,metacopy=off,redirect_dir=off"  # keeps the upper directory readable without overlayfs
 
 
 class LayerMounter:
-    """`links`: the folder of short links, named by what `mount` gets as layers."""
+    """Performs mounts on a dedicated thread. `links` is the directory of short layer links."""
 
     def __init__(self, links: Path) -> None:
         self._links = links
@@ -50,7 +47,7 @@ class LayerMounter:
         os.chdir(self._links)
 
     async def mount(self, folder: Path, layers: Sequence[str], label: str = "") -> None:
-        """Mount upper/ over `layers` (short names, highest first) at merged/, all in `folder`. `label`: SELinux's, of all files."""
+        """Mount `folder`/upper over `layers` (short names, highest first) at `folder`/merged, with the SELinux `label` on all files."""
         if len(layers) > MAX_LAYERS:
             raise InvalidArgument(f"the image has {len(layers) - 1} layers; at most {MAX_LAYERS - 1} can be stacked")
         near = os.path.relpath(folder, self._links)
@@ -58,11 +55,13 @@ class LayerMounter:
         await self._mount("overlay", folder / "merged", f"{near}/merged", "overlay", 0, options)
 
     async def mount_idmapped(self, folder: Path, layers: Sequence[str], users: UserNamespace, label: str = "") -> None:
-        """The same, for containers whose users are others than the machine's."""
+        """Mount an overlay for a container that has its own user namespace."""
         await self._run_on_thread(folder / "merged", self._mount_idmapped, folder, layers, users, label)
 
     def _mount_idmapped(self, folder: Path, layers: Sequence[str], users: UserNamespace, label: str) -> None:
-        """overlayfs translates nothing itself, but takes layers from mounts that do, and keeps them when these are gone."""
+        """Stack the overlay on temporary idmapped mounts. overlayfs cannot map ids itself, but it keeps its layers after they
+        are detached.
+        """
         assert users.ids is not None
         with TemporaryDirectory(dir=users.namespace_path.parent, prefix="layers-") as stage:
             points = [str(number) for number in range(len(layers))]
@@ -81,7 +80,7 @@ class LayerMounter:
                         unmount(f"{stage}/{name}", MNT_DETACH | UMOUNT_NOFOLLOW)
 
     async def mount_erofs(self, image: Path, point: Path) -> None:
-        """Mount a layer's image."""
+        """Mount a layer's EROFS image read-only."""
         await self._mount(str(image), point, str(point), "erofs", MS_RDONLY, "")
 
     async def _mount(self, source: str, point: Path, *arguments: Any) -> None:
@@ -92,7 +91,7 @@ class LayerMounter:
         try:
             await asyncio.shield(done)
         except asyncio.CancelledError:
-            # The thread goes on: what it mounts would be nobody's.
+            # The thread cannot be canceled, so wait for it and undo the mount to avoid leaking it.
             await asyncio.wait([done])
             if not done.exception():
                 await lazy_unmount(point)
@@ -106,12 +105,12 @@ class LayerMounter:
 
 
 async def lazy_unmount(point: Path) -> None:
-    """Unmount; what still uses the mount goes on."""
+    """Unmount lazily, so that current users of the mount are unaffected."""
     await asyncio.to_thread(unmount, str(point), MNT_DETACH | UMOUNT_NOFOLLOW)
 
 
 def mounts_below(folder: Path) -> list[Path]:
-    """Mount points below `folder`, the last mounted first, from the kernel's own table."""
+    """Return the mount points under `folder` from the kernel's mount table, most recent first."""
     prefix = f"{folder.resolve()}/"
     points = []
     with open("/proc/self/mountinfo", encoding="utf-8", errors="surrogateescape") as table:

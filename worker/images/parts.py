@@ -1,4 +1,4 @@
-"""The parts of the image store, for the modules that do its work, and the one way in which an image is added."""
+"""Bundles the components of the image store and provides the single code path that adds an image."""
 
 from __future__ import annotations
 
@@ -39,9 +39,10 @@ class ImageComponents:
         manifest: bytes = b"",
         committed: CommitSource | None = None,
     ) -> StoredImage:
-        """Make an image of a config and its layers; the same config again is the same image. Blobs first, the record last.
+        """Create an image from a config and its layers, or return the existing image with that config.
 
-        A `manifest` that came with the image is kept where the store has the very blobs that it names.
+        Blobs are written first and the record last. A supplied `manifest` is kept only if it lists exactly the stored layer
+        blobs.
         """
         image = digest_of(config)
         if image in self.catalog:

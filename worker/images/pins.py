@@ -1,4 +1,4 @@
-"""What must not be collected yet although no record names it: layers and blobs of work that is under way."""
+"""Protects the layers and blobs of operations in progress from garbage collection until a record references them."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 
 class PinSet:
-    """The pins of one piece of work: chain ids and blob digests."""
+    """Holds the chain ids and blob digests pinned by one operation."""
 
     def __init__(self, counts: Counter[str]) -> None:
         self._counts = counts
@@ -32,7 +32,7 @@ class PinRegistry:
 
     @contextmanager
     def pin_scope(self) -> Iterator[PinSet]:
-        """What is added to the hold stays until the block ends, however it ends."""
+        """Yield a pin set that is released when the block exits."""
         hold = PinSet(self._counts)
         try:
             yield hold

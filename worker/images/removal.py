@@ -1,4 +1,4 @@
-"""`docker rmi` and `docker image prune`: untagging and deleting, with Docker's rules and sentences."""
+"""Implements `docker rmi` and `docker image prune`, with Docker's rules and messages."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ EventCallback = Callable[[str, str, str], None]  # action, image id, name
 
 @dataclass
 class RemovalResult:
-    """What happened, in Docker's shape: `items` are {"Untagged": …} and {"Deleted": …}; `space` in bytes."""
+    """Collects results in Docker's format: `items` are {"Untagged": …} or {"Deleted": …}, and `space` is bytes reclaimed."""
 
     items: list[dict[str, str]] = field(default_factory=list)
     space: int = 0
@@ -28,7 +28,7 @@ class ImageRemover:
         self._publish_event = event
 
     async def remove(self, text: str, *, force: bool = False, prune: bool = True) -> RemovalResult:
-        """Untag, and delete what has no name left. Raises NotFound; Conflict where something still uses the image."""
+        """Untag an image and delete it if no references remain. Raises NotFound, or Conflict if it is still in use."""
         stored = self._catalog.find(text)
         outcome = RemovalResult()
         if self._catalog.is_id(text, stored.id):
@@ -41,8 +41,10 @@ class ImageRemover:
         return outcome
 
     async def prune(self, candidates: Iterator[StoredImage], used: Collection[Reference] = ()) -> RemovalResult:
-        """Remove every candidate that no container and no other image needs, and what unfinished pulls left, and
-        what was cached. An image that containers use loses names alone: those that are not `used`."""
+        """Remove unused candidates, the data of unfinished pulls and the blob cache.
+
+        Images with children are skipped. An image that containers use only loses the tags that are not in `used`.
+        """
         outcome = RemovalResult()
         before = self._used_bytes()
         self._components.garbage.leases.release_idle()
@@ -60,7 +62,7 @@ class ImageRemover:
         return outcome
 
     def _untag_unused(self, stored: StoredImage, used: Collection[Reference], outcome: RemovalResult) -> None:
-        """Of names that no container was created by, the last one stays where there is no other."""
+        """Remove the tags that no container was created from, but always keep at least one tag."""
         tags = [reference for reference in self._catalog.references(stored.id) if reference.tag]
         kept = [reference for reference in tags if reference in used] or tags[-1:]
         for reference in tags:
@@ -80,7 +82,7 @@ class ImageRemover:
         self._untag_orphaned_digests(stored, reference, outcome)
 
     def _untag_orphaned_digests(self, stored: StoredImage, reference: Reference, outcome: RemovalResult) -> None:
-        """A repository's digests go with the last of its tags."""
+        """Remove a repository's digest references once its last tag is removed."""
         same = [other for other in self._catalog.references(stored.id) if other.name == reference.name]
         if not any(other.tag for other in same):
             for other in same:
@@ -148,7 +150,7 @@ class ImageRemover:
         return any(stored.record.parent == image for stored in self._catalog)
 
     def _is_single_reference(self, image: str) -> bool:
-        """At most one tag, and all names in one repository."""
+        """Return whether the image has at most one tag and all its references are in one repository."""
         names = self._catalog.references(image)
         return len({name.name for name in names}) <= 1 and sum(bool(name.tag) for name in names) <= 1
 

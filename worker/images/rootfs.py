@@ -1,6 +1,6 @@
-"""The containers' root file systems: a writable layer over an image's, mounted while somebody needs it.
+"""Manages container root file systems: a writable layer over the image's layers, mounted while in use.
 
-All state lies in the container's folder and in the kernel's mount table, so a new daemon finds both.
+All state is in the container's directory and the kernel's mount table, so a restarted daemon can recover it.
 """
 
 from __future__ import annotations
@@ -28,12 +28,15 @@ from worker.node.users import UserNamespace
 
 INIT_LINK = "init"
 _RECORD_FILE = "rootfs.json"
-_MOUNT_ID_FILE = "mount-id"  # without it cAdvisor has no names for containers
+_MOUNT_ID_FILE = "mount-id"  # cAdvisor needs this file to name containers
 
 
 class RootfsRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """What a writable layer stands on: `chains` lowest first, `image` an id or empty. `bare`: without the files that containers need.
-    `label`: SELinux's, of all files."""
+    """Records what a writable layer is based on.
+
+    `chains` are chain ids, lowest first, and `image` is an id or empty. `bare` omits the init layer. `label` is the SELinux label
+    for all files.
+    """
 
     container: str
     image: str = ""
@@ -43,7 +46,7 @@ class RootfsRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RootfsManager:
-    """`users_of`: a container's users, where they are others than the machine's."""
+    """Creates, mounts and removes root file systems. `users_of` returns a container's user namespace, or None if it uses the host's."""
 
     def __init__(
         self, layout: StorageLayout, layers: LayerStore, users_of: Callable[[str], UserNamespace | None]
@@ -53,16 +56,14 @@ class RootfsManager:
         self._mounter = LayerMounter(layout.links)
         self.erofs_mounts = ErofsMounts(layout, layers, self._mounter)
         self._records: dict[str, RootfsRecord] = {}
-        self._mounted: set[str] = set()  # by mount(): a container that runs, or a daemon before us
+        self._mounted: set[str] = set()  # mounted by mount(), possibly in a previous daemon
         self._temp_mount_counts: Counter[str] = Counter()
-        self._pending_removal: dict[
-            str, RootfsRecord
-        ] = {}  # released while there are visitors: the last one takes it away
+        self._pending_removal: dict[str, RootfsRecord] = {}  # released; deleted by the last temporary user
         self._locks = KeyedLocks()
         self._users_of = users_of
 
     async def start_up(self) -> None:
-        """Find writable layers and mounts; undo what a crash left half done."""
+        """Recover writable layers and mounts, and clean up incomplete ones left by a crash."""
         for folder in self._layout.rootfs.iterdir():
             record = folder / _RECORD_FILE
             if record.exists() and not folder.name.startswith("tmp-"):
@@ -96,7 +97,7 @@ class RootfsManager:
         return (self._container_dir(container) / "upper").resolve()
 
     def overlay_dirs(self, container: str) -> dict[str, str]:
-        """The parts of its overlay; "merged" shows its files while it is mounted."""
+        """Return the overlay's directories. MergedDir has content only while mounted."""
         folder, chains = self._container_dir(container), reversed(self.record(container).chains)
         return {
             "LowerDir": ":".join(str(self._layers.diff_dir(chain)) for chain in chains),
@@ -106,7 +107,7 @@ class RootfsManager:
         }
 
     async def prepare(self, container: str, stored: StoredImage | None, *, bare: bool = False, label: str = "") -> Path:
-        """Make the writable layer; idempotent. The returned folder is where mount() will show the root."""
+        """Create the writable layer and return its future mount point. Idempotent."""
         if container not in self._records:
             record = RootfsRecord(
                 container=container,
@@ -115,7 +116,7 @@ class RootfsManager:
                 bare=bare,
                 label=label,
             )
-            self._records[container] = record  # before the folder: from here on its layers are in use
+            self._records[container] = record  # register first to protect its layers from GC
             try:
                 with translate_disk_full("the container's files"):
                     await asyncio.to_thread(self._create_directories, record)
@@ -142,7 +143,7 @@ class RootfsManager:
         sync_directory(folder.parent)
 
     async def inherit_writable_layer(self, container: str, other: str) -> None:
-        """Go on with the files of another container, which does not run any more and has its image's alone from then on."""
+        """Move the writable layer of the stopped container `other` to `container`, leaving `other` with an empty one."""
         async with self._locks[other]:
             before, now = self._records.get(other), self.record(container)
             if before and (before.chains, before.image) == (now.chains, now.image) and not self._is_mounted(other):
@@ -155,7 +156,7 @@ class RootfsManager:
             users = self._users_of(container)
             if container not in self._mounted:
                 if self._temp_mount_counts[container] and users is not None:
-                    await self._unmount(record)  # what a visitor has open stays: it sees the ids of the disk
+                    await self._unmount(record)  # remount idmapped; open files stay valid and see on-disk ids
                 if users is not None or not self._temp_mount_counts[container]:
                     await self._mount(record, users)
             self._mounted.add(container)
@@ -170,7 +171,7 @@ class RootfsManager:
 
     @asynccontextmanager
     async def temporary_mount(self, container: str) -> AsyncIterator[Path]:
-        """The mounted root for as long as the block lasts, whether the container runs or not."""
+        """Keep the root file system mounted during the block, whether or not the container is running."""
         record = self.record(container)
         async with self._locks[container]:
             if not self._is_mounted(container):
@@ -193,15 +194,14 @@ class RootfsManager:
                     await self._delete_directory(container)
 
     async def release(self, container: str) -> None:
-        """Remove the writable layer with its mount; those who read it may finish. Idempotent."""
+        """Unmount and remove the writable layer, after any temporary users finish. Idempotent."""
         await self.unmount(container)
         async with self._locks[container]:
             record = self._records.pop(container, None)
             if record is None:
                 return
-            (self._container_dir(container) / _RECORD_FILE).unlink(
-                missing_ok=True
-            )  # the next daemon takes away what has none
+            # without a record, the next start removes it
+            (self._container_dir(container) / _RECORD_FILE).unlink(missing_ok=True)
             if self._temp_mount_counts[container]:
                 self._pending_removal[container] = record
             else:
@@ -215,13 +215,13 @@ class RootfsManager:
 
     @asynccontextmanager
     async def lower_dirs(self, container: str) -> AsyncIterator[Sequence[Path]]:
-        """The folders below the writable one, highest first, for as long as the block lasts."""
+        """Yield the lower directories, highest first, and keep them mounted during the block."""
         chains = self.record(container).chains
         async with self.erofs_mounts.keep_mounted(chains):
             yield [*map(self._layers.diff_dir, reversed(chains)), self._layout.links / INIT_LINK]
 
     def mounted_user_namespace(self, container: str) -> UserNamespace | None:
-        """Whose ids the mounted root shows, where they are others than those of the disk."""
+        """Return the user namespace of the mounted root, or None if the mount shows on-disk ids."""
         folder = self._container_dir(container)
         same = os.stat(folder / "merged").st_uid == os.stat(folder / "upper").st_uid
         return None if same else self._users_of(container)

@@ -1,6 +1,6 @@
-"""How a child process sees a container's root: running ones through /proc/<pid>/root, others with their volumes bound.
+"""Opens a container's root in a child process: through /proc/<pid>/root if it is running, and otherwise with its volumes bind-mounted.
 
-The binds live in a mount namespace of this process alone, so that nothing is left when it ends, however it ends.
+The bind mounts are in a private mount namespace, so they disappear however the process exits.
 """
 
 from __future__ import annotations
@@ -28,14 +28,15 @@ _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 
 
 def open_container_root(job: dict[str, Any]) -> int:
-    """A descriptor of job["root"]. job["binds"] (source, inside, target, read_only) and job["read_only"] hold for this process.
+    """Return a descriptor for job["root"], with job["binds"] and job["read_only"] applied for this process only.
 
-    With job["users"], a user namespace, this process becomes its root: then it reads and writes ids as the container does.
+    Each bind has the keys source, inside, target and read_only. If job["users"] is a user namespace, the process becomes its root
+    user, so that it reads and writes ids as the container does.
     """
     root = _mount_and_open_root(job)
     if users := job.get("users"):
         enter_user_namespace(users)
-        die_with_parent(SIGKILL)  # which the kernel forgets with the change
+        die_with_parent(SIGKILL)  # the kernel clears this when credentials change
     return root
 
 
@@ -58,7 +59,7 @@ def _bind_mount(root: int, bind: dict[str, Any]) -> None:
     try:
         source = _open_source(bind)
     except FileNotFoundError:
-        return  # a bind whose source is gone fails at the container's start, not here
+        return  # a missing source is reported when the container starts
     folder = stat.S_ISDIR(os.fstat(source).st_mode)
     target = _ensure_mount_point(root, bind["target"].strip("/"), folder=folder)
     mount(f"/proc/self/fd/{source}", f"/proc/self/fd/{target}", flags=MS_BIND | MS_REC)
@@ -69,7 +70,7 @@ def _bind_mount(root: int, bind: dict[str, Any]) -> None:
 
 
 def _open_source(bind: dict[str, Any]) -> int:
-    """A volume's part is resolved inside of the volume: what a container wrote there leads nowhere else."""
+    """Open a bind's source. A subpath is resolved inside the volume, so symlinks created by a container cannot escape it."""
     source = os.open(bind["source"], os.O_PATH | os.O_CLOEXEC)
     if not bind.get("inside"):
         return source
@@ -88,7 +89,7 @@ def _make_read_only(root: int, target: str) -> None:
 
 
 def _ensure_mount_point(root: int, path: str, *, folder: bool) -> int:
-    """The mount point, made where the image has none, as the container's start would make it."""
+    """Open the mount point, creating it as a container start would if the image lacks it."""
     try:
         return open_in_root(root, path, os.O_PATH)
     except FileNotFoundError:

@@ -1,4 +1,4 @@
-"""`docker save`: one archive that is both a docker archive (manifest.json) and an OCI layout (index.json)."""
+"""Implements `docker save`. The output is both a Docker archive (manifest.json) and an OCI layout (index.json)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _CHUNK_SIZE = 1 << 20
 
 @dataclass
 class SaveSelection:
-    """What to save: images with the names to keep in the archive."""
+    """Lists the images to save and the references to record for each."""
 
     images: dict[str, StoredImage] = field(default_factory=dict)
     names: dict[str, list[Reference]] = field(default_factory=dict)
@@ -33,9 +33,9 @@ class SaveSelection:
 
 
 async def save_images(parts: ImageComponents, selection: SaveSelection) -> AsyncGenerator[bytes, None]:
-    """The archive in pieces. All blobs are pinned until the end, so a removal meanwhile does not tear it."""
+    """Stream the archive. All blobs stay pinned until it is complete, so a concurrent removal cannot corrupt it."""
     with parts.pins.pin_scope() as hold:
-        times: dict[str, float] = {}  # a blob is as old as the first image that has it
+        times: dict[str, float] = {}  # blob mtime: creation time of the first image that uses it
         for stored in selection.images.values():
             created = stored.config.created
             for digest in _blob_digests(stored):
@@ -85,7 +85,7 @@ def _index_files(parts: ImageComponents, selection: SaveSelection) -> dict[str, 
 
 
 def _index_entries(parts: ImageComponents, stored: StoredImage, selection: SaveSelection) -> list[dict[str, Any]]:
-    """One entry per name, as an OCI layout repeats a manifest for each of its names."""
+    """Return one index entry per reference, as the OCI layout requires."""
     size = parts.blobs.path(stored.record.manifest).stat().st_size
     entry = {"mediaType": stored.manifest.media_type or MANIFEST_TYPE, "digest": stored.record.manifest, "size": size}
     names = selection.names[stored.id]

@@ -1,6 +1,6 @@
-"""The image store of one node: the real implementation of worker/images/base.py's boundary.
+"""Implements the `ImageStore` protocol for one node.
 
-It puts the modules around it together and adds nothing of its own but events. Pulling and pushing are not here.
+This module only wires the components together and publishes events. Pulling and pushing are in worker/distribution.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from worker.node.users import UserNamespace, user_namespace_path
 
 
 class LocalImages:
-    """`users_of`: as for its root file systems (rootfs.py)."""
+    """Manages this node's images. `users_of` is passed to `RootfsManager`."""
 
     def __init__(
         self,
@@ -54,7 +54,7 @@ class LocalImages:
         self.removal = ImageRemover(self.components, self.publish_event)
 
     async def start_up(self) -> None:
-        """Find what is there and clean up what a crash left. Raises ShoalError where the storage folder cannot work."""
+        """Load the store and clean up after a crash. Raises ShoalError if the storage directory is unsuitable."""
         parts = self.components
         parts.layout.create_directories()
         make_init_layer(parts.layout)
@@ -65,7 +65,7 @@ class LocalImages:
         await parts.garbage.clean_up_on_start()
 
     async def close(self) -> None:
-        """Containers keep their mounts."""
+        """Stop the mount thread. Containers keep their mounts."""
         self.components.roots.close()
 
     def count(self) -> int:
@@ -75,7 +75,7 @@ class LocalImages:
         return self.views.disk_usage()
 
     def find(self, reference: str) -> StoredImage:
-        """As resolve(), with all that the store knows."""
+        """Look up an image like resolve(), but return the full stored form."""
         return self.components.catalog.find(reference)
 
     def resolve(self, reference: str) -> Image:
@@ -95,7 +95,7 @@ class LocalImages:
         await self.components.roots.unmount(container_id)
 
     async def release(self, container_id: str) -> None:
-        """Layers that only this container still needed go with it."""
+        """Remove the writable layer, and any layers that only this container still needed."""
         images = {record.image for record in self.components.roots.records() if record.container == container_id}
         await self.components.roots.release(container_id)
         if not all(image in self.components.catalog for image in images):
@@ -143,7 +143,7 @@ class LocalImages:
                 yield chunk
 
     def containers_by_image(self) -> dict[str, Any]:
-        """Image id → the containers that stand on it."""
+        """Map each image id to the containers that use it."""
         users: dict[str, Any] = {}
         for record in self.components.roots.records():
             users.setdefault(record.image, []).append(record.container)
@@ -152,7 +152,7 @@ class LocalImages:
     async def load(
         self, body: AsyncIterator[bytes], wanted: Callable[[ImageConfig], bool] = lambda _: True
     ) -> AsyncGenerator[LoadProgress | LoadedImage, None]:
-        """Take in the `wanted` images of an archive, telling each step; a name that another image had moves to the loaded one."""
+        """Load the images that `wanted` accepts from an archive, yielding progress. Existing tags move to the loaded images."""
         with self.components.pins.pin_scope() as hold:
             async with aclosing(ImageLoader(self.components).load(hold, body, wanted)) as steps:
                 async for step in steps:

@@ -1,4 +1,4 @@
-"""Images as the Engine API shows them: rows of a list, inspect, history, disk usage. Reads only."""
+"""Formats images for the Engine API's list, inspect, history and disk usage endpoints. Read-only."""
 
 from __future__ import annotations
 
@@ -29,8 +29,10 @@ class ImageViews:
     def list_images(
         self, filters: Filters, *, every: bool, shared: bool = False, whole: bool = False
     ) -> list[dict[str, Any]]:
-        """GET /images/json, newest first. `every`: with the nameless parents of other images; `shared`: with
-        shared sizes; `whole`: with manifests."""
+        """Return the response of GET /images/json, newest first.
+
+        `every` includes untagged parent images, `shared` computes shared sizes and `whole` adds manifests.
+        """
         chosen = sorted(self.select(filters), key=_created_at, reverse=True)
         containers = Counter(record.image for record in self._components.roots.records())
         holders = Counter(chain for stored in self._catalog for chain in stored.chains)
@@ -49,7 +51,7 @@ class ImageViews:
         return rows
 
     def select(self, filters: Filters) -> Iterator[StoredImage]:
-        """Images that pass all filters but `reference`, which chooses names."""
+        """Yield the images that match every filter except `reference`, which applies to names."""
         dangling = filters.flag("dangling")
         bounds = self._time_predicates(filters)
         for stored in self._catalog:
@@ -68,7 +70,7 @@ class ImageViews:
         ]
 
     def _matching_references(self, stored: StoredImage, filters: Filters) -> list[Reference] | None:
-        """Its names that a `reference` filter chooses; None where the filter leaves it out."""
+        """Return the image's references that match the `reference` filter, or None if the filter excludes the image."""
         names = self._catalog.references(stored.id)
         patterns = filters.values("reference")
         if not patterns:
@@ -91,7 +93,7 @@ class ImageViews:
         }
 
     def inspect(self, stored: StoredImage) -> dict[str, Any]:
-        """GET /images/{name}/json."""
+        """Return the response of GET /images/{name}/json."""
         config = stored.config
         names = self._catalog.references(stored.id)
         size = self._catalog.size(stored)
@@ -117,7 +119,7 @@ class ImageViews:
         }
 
     def manifest_fields(self, stored: StoredImage) -> dict[str, Any]:
-        """What a client gets beside the rest that asks for an image's manifests."""
+        """Return the extra fields for clients that request an image's manifests."""
         users = [record.container for record in self._components.roots.records() if record.image == stored.id]
         return {
             "Descriptor": manifests.manifest_descriptor(self._components, stored),
@@ -130,7 +132,7 @@ class ImageViews:
         return {name: value for name, value in data.items() if value}
 
     def history(self, stored: StoredImage) -> list[dict[str, Any]]:
-        """GET /images/{name}/history, newest first; only the newest step has an id and the tags."""
+        """Return the response of GET /images/{name}/history, newest first. Only the newest entry has an id and tags."""
         layers = iter(self._components.layers.get(chain).size for chain in stored.chains)
         steps = stored.config.history or [HistoryEntry() for _ in stored.chains]
         rows = [
@@ -148,7 +150,7 @@ class ImageViews:
         return [{**row, **({"Id": stored.id, "Tags": tags} if not at else {})} for at, row in enumerate(reversed(rows))]
 
     def disk_usage(self) -> dict[str, Any]:
-        """The images' part of GET /system/df; sizes in bytes of layers as they are used, and of what is cached."""
+        """Return the images section of GET /system/df. Sizes are bytes of unpacked layers plus cached blobs."""
         users = {record.image for record in self._components.roots.records()}
         used = {chain for stored in self._catalog if stored.id in users for chain in stored.chains}
         total = (
@@ -168,7 +170,7 @@ class ImageViews:
 
 
 def _optional_fields(stored: StoredImage) -> dict[str, str]:
-    """What not every image tells of itself."""
+    """Return the inspect fields that are omitted when empty."""
     config = stored.config
     return {
         "Author": config.author,
@@ -188,7 +190,7 @@ def _format_time(moment: datetime | None) -> str:
 
 
 def _matches_reference(pattern: str, name: Reference) -> bool:
-    """Docker's reference filter: a glob over the short name, with or without its tag; "*" stops at "/"."""
+    """Match Docker's reference filter: a glob on the name, with or without its tag, in which "*" does not match "/"."""
     candidates = (name.familiar, name.familiar_name, name.name, str(name))
     return any(
         candidate.count("/") == pattern.count("/") and fnmatchcase(candidate, pattern) for candidate in candidates

@@ -1,6 +1,6 @@
-"""How a volume's home goes on while no manager is there at all: all nodes that could take its place promise to wait.
+"""Renews a primary's lease during a manager outage, by asking every replica node to promise to delay its promotion.
 
-One that hears a manager promises nothing: then this node is the one that is cut off.
+A replica node that can reach a manager refuses, because in that case it is the primary that is partitioned.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from worker.lease.lease import VolumeLease, boot_time
 from worker.lease.promises import PROMISE_PATH, PromiseRequest
 from worker.sharing.peers import PeerClient
 
-PEER_RESPONSE_TIMEOUT = 2.0  # seconds that a node may take
-SILENCE_THRESHOLD = 0.25  # of the time that a task may go on: when nothing was heard for so long, the others are asked
-POLL_INTERVAL = 1.0  # seconds between looks, and between questions at least
-RENEWALS_PER_LEASE = 12  # questions in the time that a task may go on
+PEER_RESPONSE_TIMEOUT = 2.0  # seconds
+SILENCE_THRESHOLD = 0.25  # share of the lease that must pass without a leader ack before peers are asked
+POLL_INTERVAL = 1.0  # seconds; also the minimum time between requests
+RENEWALS_PER_LEASE = 12
 
 log = structlog.get_logger()
 
@@ -34,10 +34,9 @@ class PeerLeaseClient:
         self._peers = peers
         self._clock = clock
         self._last_request_times: dict[str, float] = {}
-        self._logged_errors: dict[str, str] = {}  # what was logged last, by volume
+        self._logged_errors: dict[str, str] = {}  # last logged error, by volume
 
     async def run(self) -> None:
-        """For ever."""
         while True:
             await asyncio.sleep(POLL_INTERVAL)
             due = [home for home in self._lease.leased_volumes.values() if self._needs_renewal(home)]
@@ -70,7 +69,7 @@ class PeerLeaseClient:
         self._lease.record_promises(home, asked)
 
     async def _request_promise(self, home: VolumeHome, node_id: str) -> None:
-        """Raises ShoalError where the node does not promise."""
+        """Request a promise from one replica node. Raises ShoalError if it refuses or is unreachable."""
         wish = PromiseRequest(node_id, home.spec.name, home.number, home.spec.after / SECOND)
         try:
             async with (

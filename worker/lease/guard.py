@@ -1,9 +1,8 @@
-"""`python -m worker.lease.guard FOLDER`: ends containers whose time is over, also where the daemon is dead or hangs.
+"""Runs the fencing watchdog, which stops containers whose lease has expired even if the daemon has crashed or hangs.
 
-It sleeps until the next moment that terms.py names, by a clock that goes on while the machine sleeps, and then looks whether the daemon
-has put it off meanwhile. A byte in the FIFO `wake` makes it look at once. It goes when there is nothing to end any more.
-
-Standard library only, for the sake of its memory.
+Usage: `python -m worker.lease.guard DIRECTORY`. The watchdog sleeps until the next deadline in the deadline file
+(worker/lease/terms.py), then rereads the file in case the lease was renewed. Writing a byte to the `wake` FIFO triggers an
+immediate check. It exits when no deadlines remain. It imports only the standard library, to keep its memory use low.
 """
 
 from __future__ import annotations
@@ -20,20 +19,23 @@ from collections.abc import Callable, Iterator, Sequence
 from worker.lease.terms import FencingDeadline, mark_fenced, read_deadlines
 
 WAKE_FIFO = "wake"
-KILL_RECHECK_INTERVAL = 0.05  # seconds until it is looked whether what was killed is gone
-_TFD_TIMER_ABSTIME = 1  # of timerfd_settime
+KILL_RECHECK_INTERVAL = 0.05  # seconds between checks that killed processes have exited
+_TFD_TIMER_ABSTIME = 1  # flag for timerfd_settime
 
 
 class FencingWatchdog:
-    """`stop` sends a container its signal, `end` kills all its processes and says whether there were any."""
+    """Decides which containers to stop or kill.
+
+    `stop` sends the stop signal; `end` kills all processes and returns whether any existed.
+    """
 
     def __init__(self, stop: Callable[[FencingDeadline], None], end: Callable[[FencingDeadline], bool]) -> None:
         self._send_stop_signal = stop
         self._kill_container = end
-        self._signaled: dict[str, float] = {}  # by group: from when the time counted
+        self._signaled: dict[str, float] = {}  # lease start for which each cgroup was signaled
 
     def enforce_deadlines(self, terms: Sequence[tuple[float, FencingDeadline]], now: float) -> float:
-        """Do what is due; when to look again, infinite where nothing more is to come."""
+        """Enforce the deadlines that have passed. Return the time of the next check, or infinity if none is needed."""
         moments = [float("inf")]
         for since, term in terms:
             if not since:
@@ -53,7 +55,7 @@ class FencingWatchdog:
 
 
 def send_stop_signal(term: FencingDeadline) -> None:
-    """Send the signal to its first process, if that is the container's still."""
+    """Thaw the container and send the stop signal to its init process, if that PID is still in its cgroup."""
     try:
         with open(term.pid_file) as file:
             pid = int(file.read())
@@ -66,14 +68,12 @@ def send_stop_signal(term: FencingDeadline) -> None:
 
 
 def kill_container(term: FencingDeadline) -> bool:
-    """Kill all that is in the group and below it, also what stands still."""
+    """Kill all processes in the cgroup and its descendants, including frozen ones. Return whether there were any."""
     found = [*_cgroup_pids(term.group)]
     if found:
         mark_fenced(term.pid_file)
         _try_write(os.path.join(term.group, "cgroup.kill"), "1")
-        _try_write(
-            term.freezer, "FROZEN" if _thaw_value(term) == "THAWED" else "0"
-        )  # so that nobody has children meanwhile
+        _try_write(term.freezer, "FROZEN" if _thaw_value(term) == "THAWED" else "0")  # freeze, to prevent forks
         for pid in _cgroup_pids(term.group):
             _signal_process(pid, signal.SIGKILL)
         _try_write(term.freezer, _thaw_value(term))
@@ -100,7 +100,7 @@ def _signal_process(pid: int, number: int) -> None:
 
 
 def _try_write(file: str, text: str) -> None:
-    """Not every kernel has each file; and the group may have gone."""
+    """Write to a kernel file, ignoring errors: older kernels lack some files, and the cgroup may have been removed."""
     try:
         fd = os.open(file, os.O_WRONLY)
     except OSError:
@@ -114,7 +114,7 @@ def _try_write(file: str, text: str) -> None:
 
 
 class BootTimeTimer:
-    """A timer that also counts the time in which the machine sleeps. `file` can be read once it has gone off."""
+    """Wraps a timerfd that keeps counting while the host is suspended. `fd` becomes readable when the timer expires."""
 
     def __init__(self) -> None:
         self._libc = ctypes.CDLL(None, use_errno=True)
@@ -145,7 +145,7 @@ def run(folder: str) -> None:
 
 def main() -> None:
     if os.fork():
-        os._exit(0)  # who starts it waits for nothing more
+        os._exit(0)  # the daemon waits only for this parent
     os.setsid()
     for number in (signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)

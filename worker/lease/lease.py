@@ -1,6 +1,7 @@
-"""The daemon's side of the lease: which tasks have to end when nothing is heard of the managers, and since when their time counts.
+"""Implements the daemon's side of fencing.
 
-The guard (guard.py) ends them. Here is what it reads, and that there is one; and no task begins whose time is over.
+This module writes each task's deadlines to a file, keeps the watchdog (worker/lease/guard.py) running to enforce them, and
+prevents tasks from starting on an expired lease.
 """
 
 from __future__ import annotations
@@ -31,24 +32,24 @@ from worker.node.node import Engine
 from worker.runtime.cgroups import Cgroup
 from worker.runtime.layout import BundleLayout
 
-LEASE_WAIT_TIMEOUT = 10.0  # seconds that a task's start waits for a sign of the managers
-WATCHDOG_POLL_INTERVAL = 1.0  # seconds between looks at the guard
+LEASE_WAIT_TIMEOUT = 10.0  # seconds that a starting task waits for a valid lease
+WATCHDOG_POLL_INTERVAL = 1.0  # seconds
 
 log = structlog.get_logger()
 
 
 def boot_time() -> float:
-    """Seconds since the machine's start, also those in which it slept."""
+    """Return the seconds since boot, including time spent suspended."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def boot_id() -> str:
-    """Another one after each start of the machine."""
+    """Return the kernel's boot ID, which changes on every reboot."""
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 
 class VolumeLease:
-    """`node_id` is this node's at the moment."""
+    """Holds this node's lease on the replicated volumes for which it is the primary. `node_id` returns the current node ID."""
 
     def __init__(self, engine: Engine, node_id: Callable[[], str], clock: Callable[[], float] = boot_time) -> None:
         self._engine = engine
@@ -56,51 +57,50 @@ class VolumeLease:
         self._clock = clock
         self._directory = engine.settings.state / "lease"
         self._lease_updated, self._deadlines_changed = asyncio.Event(), asyncio.Event()
-        self._written_deadlines: Sequence[
-            tuple[Sequence[VolumeHome], FencingDeadline]
-        ] = []  # what the guard's file has
-        self._watchdog_wake_time = 0.0  # when the guard looks again by itself, or sooner
-        self.placements: Mapping[str, VolumeHome] = {}  # all that this node knows of, by the volume's name
-        self.leased_volumes: Mapping[str, VolumeHome] = {}  # those whose place another node could take
+        # contents of the deadline file
+        self._written_deadlines: Sequence[tuple[Sequence[VolumeHome], FencingDeadline]] = []
+        self._watchdog_wake_time = 0.0  # latest time at which the watchdog wakes on its own
+        self.placements: Mapping[str, VolumeHome] = {}  # all assigned placements, by volume name
+        self.leased_volumes: Mapping[str, VolumeHome] = {}  # those that could fail over from this node
         self.lease_clock = LeaseClock(
             max((since for since, _ in terms.read_deadlines(self._directory) if since <= clock()), default=0.0)
         )
 
     def set_desired(self, homes: Iterable[VolumeHome]) -> None:
-        """These are the volumes' homes that the node knows of."""
+        """Apply the volume placements from this node's assignments."""
         self.placements = {home.spec.name: home for home in homes}
         before, self.leased_volumes = self.leased_volumes, select_leased_volumes(self.placements, self._node_id())
         if self.leased_volumes or before:
             self._deadlines_changed.set()
-            self._lease_updated.set()  # who waits to begin may have lost its volume
+            self._lease_updated.set()  # a task that is waiting to start may have lost its volume
 
     def heartbeat_timestamp(self) -> float:
-        """What the next sign of life tells the managers: the time, where it matters that they know it; else 0.
+        """Return the timestamp to send with the next heartbeat, or 0 if no acknowledgment is needed.
 
-        Once time counts, it is renewed for good: else a task whose volume gets its first copy a day later would be late by a day.
+        Once a lease has started, it is renewed indefinitely. Otherwise it would already be expired when a volume gains a replica
+        later.
         """
         return self._clock() if self.leased_volumes or self.lease_clock.last_acked_heartbeat else 0.0
 
     def record_leader_ack(self, at: float) -> None:
-        """The leader surely knows of the sign of life that told this time."""
+        """Renew the lease: the leader has acknowledged the heartbeat with timestamp `at`."""
         if at > self.lease_clock.last_acked_heartbeat:
             self.lease_clock.last_acked_heartbeat = at
             self._publish_renewal()
 
     def record_promises(self, home: VolumeHome, asked: float) -> None:
-        """All who could take this node's place wait, from when they were asked."""
+        """Renew the volume's lease from `asked`, the send time of a request that all replica nodes granted."""
         self.lease_clock.record_promises(home, asked)
         self._publish_renewal()
 
     async def wait_for_first_ack(self) -> None:
-        """Return once the leader is known to know of this node. Before that nobody may get a copy, since no time counts yet after which
-        tasks end here."""
+        """Wait until the leader has acknowledged a heartbeat. Until then tasks have no deadlines, so no replica may be created."""
         while not self.lease_clock.last_acked_heartbeat:
             self._lease_updated.clear()
             await self._lease_updated.wait()
 
     def time_remaining(self, container: Container) -> float | None:
-        """Seconds until it has to begin its end, negative where it is late; None where nothing of it could start elsewhere."""
+        """Return the seconds until the container's stop signal is due (negative if overdue), or None if it needs no lease."""
         homes = self._leased_placements(container)
         return (
             self.lease_clock.lease_start(homes) + self._build_deadline(container, homes).stop - self._clock()
@@ -109,7 +109,10 @@ class VolumeLease:
         )
 
     async def admit_task(self, container: Container) -> None:
-        """Return once the task may start. Raises Unavailable where its volumes may be in use elsewhere by now, or nobody could end it."""
+        """Wait for a valid lease and record the task's deadlines before it starts.
+
+        Raises Unavailable if its volumes may have failed over, or if the deadline file cannot be written.
+        """
         (container.bundle / terms.FENCED_MARKER).unlink(missing_ok=True)
         if not (homes := self._leased_placements(container)):
             return
@@ -130,25 +133,25 @@ class VolumeLease:
         self._deadlines_changed.set()
 
     async def kill_if_expired(self, container: Container) -> None:
-        """Once it has started: this process may have stood still since `begin`, for longer than the task's time lasted."""
+        """Kill a newly started container if its lease has expired. The daemon may have stalled since `admit_task`."""
         if self._is_expired(container):
             terms.mark_fenced(BundleLayout(container.id, container.bundle).pid_file)
             with suppress(Conflict, NotFound):
                 await self._engine.containers.kill(container.id)
 
     def _is_expired(self, container: Container) -> bool:
-        """Before the leader first knows of this node, no time counts, and nobody has a copy (`certain`)."""
+        """Return False before the first acknowledgment, when no replica can exist yet (see `wait_for_first_ack`)."""
         homes = self._leased_placements(container)
         return bool(homes) and self.lease_clock.lease_start(homes) > 0 and (self.time_remaining(container) or 0) <= 0
 
     def fencing_reason(self, container: Container) -> str:
-        """Why a task was ended, where that was because its time was over; else ""."""
+        """Return an explanation if the container was stopped by fencing, otherwise ""."""
         if container.is_alive or not (container.bundle / terms.FENCED_MARKER).exists():
             return ""
         return "ended because this node did not hear the managers, which may start a copy of its volumes elsewhere"
 
     async def run(self) -> None:
-        """Keep a guard where there is something to end, for ever."""
+        """Keep the deadline file current and the watchdog running while any task needs fencing."""
         while True:
             if not (self.leased_volumes or self._written_deadlines):
                 await self._deadlines_changed.wait()
@@ -172,10 +175,10 @@ class VolumeLease:
         if not there and any(since and now < since + term.end for since, term in pending):
             await asyncio.to_thread(start_detached, "worker.lease.guard", str(self._directory), self._directory / "log")
 
-    # -- the guard's file
+    # -- deadline file
 
     def _write_deadlines(self) -> None:
-        """Raises Unavailable where that is not possible."""
+        """Rewrite the deadline file if its tasks have changed. Raises Unavailable on failure."""
         tasks = [each for each in self._engine.containers.list() if not each.is_finished] if self.leased_volumes else []
         wanted = [
             (homes, self._build_deadline(each, homes)) for each in tasks if (homes := self._leased_placements(each))
@@ -197,13 +200,13 @@ class VolumeLease:
     def _publish_renewal(self) -> None:
         self._lease_updated.set()
         if self._written_deadlines:
-            with suppress(OSError):  # then they end too soon, not too late
+            with suppress(OSError):  # safe: tasks are then fenced early, never late
                 terms.write_lease_starts(
                     self._directory, [self.lease_clock.lease_start(homes) for homes, _ in self._written_deadlines]
                 )
 
     def _leased_placements(self, container: Container) -> list[VolumeHome]:
-        """Of the volumes by which it has to end in time. Users' own containers are their business."""
+        """Return the placements of the leased volumes that the container writes to. Standalone containers are never fenced."""
         if not self.leased_volumes or TASK_LABEL not in container.labels or container.removing:
             return []
         written = {point.name for point in container.record.mounts if point.type == "volume" and point.rw}
@@ -224,12 +227,12 @@ class VolumeLease:
 
 
 def _probe_watchdog(fifo: Path, is_news: bool) -> bool:
-    """Whether there is a guard; it looks at once at what is new. Raises OSError."""
+    """Return whether a watchdog is running, and wake it if `is_news` is set. Raises OSError."""
     if not fifo.exists():
         os.mkfifo(fifo, 0o600)
     try:
         file = os.open(fifo, os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
-    except OSError:  # nobody reads there
+    except OSError:  # the FIFO has no reader
         return False
     try:
         if is_news:

@@ -1,7 +1,7 @@
-"""What a node with a copy of a volume promises to the volume's home while no manager is there: not to take its place for a while.
+"""Grants peer leases: during a manager outage, a replica node promises the primary not to be promoted for a given time.
 
-They are on disk before they are given. After the machine was started anew each lasts as long as it did at first: nobody knows for how long
-the machine was off.
+A promise is written to disk before it is acknowledged. After a reboot, each promise restarts with its full duration, because the
+downtime is unknown.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from worker.lease.lease import boot_id, boot_time
 from worker.sharing.server import PeerRoute
 
 PROMISE_PATH = "/shoal/v1/promise"
-MAX_PROMISE_DURATION = 24 * 3600.0  # seconds that one can last
+MAX_PROMISE_DURATION = 24 * 3600.0  # seconds
 
 
 class PromiseRequest(msgspec.Struct, frozen=True):
-    """To node `to`: volume `name`, of which the asker is the home with this number, is not to start from a copy for so many seconds."""
+    """Asks node `to` not to promote its replica of volume `name` for `seconds`. `number` is the epoch of the requesting primary."""
 
     to: str
     name: str
@@ -36,14 +36,21 @@ class PromiseRequest(msgspec.Struct, frozen=True):
 
 
 class StoredPromises(msgspec.Struct):
-    """`given`: by the volume's name, until when by the machine's clock, and for how many seconds."""
+    """Holds the persisted promises.
+
+    `given` maps volume names to (expiry, duration) in seconds; expiries are relative to boot ID `boot`.
+    """
 
     boot: str = ""
     given: dict[str, tuple[float, float]] = {}
 
 
 class PeerLeaseServer:
-    """`homes`: those that this node knows of, by the volume's name. `has_manager`: one may tell it of others at any moment."""
+    """Grants and tracks this node's promises.
+
+    `homes` returns the placements by volume name. `has_manager` returns whether a manager is reachable, and could therefore
+    change them at any time.
+    """
 
     def __init__(
         self,
@@ -61,8 +68,6 @@ class PeerLeaseServer:
         self._promises = self._load()
         self._save_lock = asyncio.Lock()
 
-    # -- giving and keeping
-
     def _load(self) -> StoredPromises:
         boot, now = boot_id(), self._clock()
         try:
@@ -74,7 +79,7 @@ class PeerLeaseServer:
         return StoredPromises(boot, {name: (now + seconds, seconds) for name, (_, seconds) in kept.given.items()})
 
     def grant_promise(self, asker: str, wish: PromiseRequest) -> None:
-        """In memory. Raises Conflict where this node cannot promise."""
+        """Record a promise in memory. Raises Conflict if this node must refuse it."""
         home = self._get_placements().get(wish.name)
         if wish.to != self._node_id():
             raise Conflict(f"this is not node {wish.to}")
@@ -93,11 +98,11 @@ class PeerLeaseServer:
         write_file(self._file, msgspec.json.encode(self._promises))
 
     def time_remaining(self, name: str) -> float:
-        """Seconds for which no copy of the volume may take its home's place; not above 0: one may."""
+        """Return the seconds until this node's replica may be promoted. Zero or less means that it may be promoted now."""
         return self._promises.given.get(name, (0.0, 0.0))[0] - self._clock()
 
     async def wait_until_promotable(self, name: str) -> None:
-        """Return once a copy of the volume may take its home's place."""
+        """Wait until no promise prevents this node from promoting its replica of the volume."""
         never = asyncio.Event()
         while (left := self.time_remaining(name)) > 0:
             await wait_event(left, never)

@@ -1,9 +1,8 @@
-"""What the guard (guard.py) is to end, and when: a file that the daemon writes and the guard reads.
+"""Defines the deadline file, which the daemon writes and the watchdog (worker/lease/guard.py) reads.
 
-At its beginning it has the moments from which the times count. These are renewed in place, which needs no room on a full disk. A guard
-outlives the daemon that started it, and may read what a later release writes: the format stays as it is.
-
-Standard library only.
+The file holds a count, one lease start time per container, and the deadlines as JSON. Start times are renewed in place, which
+works on a full disk. The format must stay stable, because a watchdog outlives its daemon and may read a file from a later
+release. This module imports only the standard library.
 """
 
 from __future__ import annotations
@@ -17,14 +16,15 @@ from pathlib import Path
 from typing import NamedTuple
 
 DEADLINE_FILE = "terms"
-FENCED_MARKER = "late"  # the file beside a container's pid that says that its time was over
+FENCED_MARKER = "late"  # created next to the PID file of a fenced container
 _COUNT = struct.Struct("<Q")
 
 
 class FencingDeadline(NamedTuple):
-    """Of one container. It hears `signal` `stop` seconds after the moment from which its time counts, and is dead after `end` seconds.
+    """Describes when and how to fence one container.
 
-    `pid_file` names its first process, `group` is the folder of its control group, `freezer` the file there by which it stands still.
+    It receives `signal` at `stop` seconds after the lease start, and is killed at `end` seconds. `pid_file` identifies its init
+    process, `group` is its cgroup directory, and `freezer` is the control file that freezes that cgroup.
     """
 
     stop: float
@@ -36,18 +36,18 @@ class FencingDeadline(NamedTuple):
 
 
 def encode_deadlines(since: Sequence[float], terms: Sequence[FencingDeadline]) -> bytes:
-    """`since`: for each term, by CLOCK_BOOTTIME; 0: nothing has to end yet."""
+    """Encode the file. `since` holds each container's lease start in CLOCK_BOOTTIME seconds, or 0 if it has no deadline yet."""
     return _COUNT.pack(len(since)) + _pack_times(since) + json.dumps(terms).encode()
 
 
 def mark_fenced(pid_file: str | Path) -> None:
-    """The container ends because its time is over. Whoever looks later can tell, though the time counts anew by then."""
+    """Record that the container is being fenced, so that the cause is still known after the lease is renewed."""
     with suppress(OSError):
         open(os.path.join(os.path.dirname(pid_file), FENCED_MARKER), "wb").close()
 
 
 def write_lease_starts(folder: str | Path, since: Sequence[float]) -> None:
-    """Raises OSError."""
+    """Overwrite the lease start times in place. Raises OSError."""
     file = os.open(os.path.join(folder, DEADLINE_FILE), os.O_WRONLY | os.O_CLOEXEC)
     try:
         os.pwrite(file, _pack_times(since), _COUNT.size)
@@ -56,7 +56,7 @@ def write_lease_starts(folder: str | Path, since: Sequence[float]) -> None:
 
 
 def read_deadlines(folder: str | Path) -> list[tuple[float, FencingDeadline]]:
-    """None at all where there is no file, or it is not whole."""
+    """Return (lease start, deadline) pairs, or an empty list if the file is missing or incomplete."""
     try:
         with open(os.path.join(folder, DEADLINE_FILE), "rb") as file:
             data = file.read()

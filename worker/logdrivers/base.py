@@ -1,4 +1,4 @@
-"""What a log driver gets, and what it is: a place that takes lines. When and from where they are sent is the engine's business."""
+"""Defines the log driver interface and shared helpers. The engine decides which lines are sent and when."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ import msgspec
 from common.errors import InvalidArgument
 from worker.runtime.base import LogLine
 
-SEVERITIES = {1: 6, 2: 3}  # stream → syslog's: what goes to stderr is an error
-MAX_DATAGRAM_LINE = 16 << 10  # bytes of a line in one datagram, as in Docker's messages
+SEVERITIES = {1: 6, 2: 3}  # stream → syslog severity: stdout is info, stderr is error
+MAX_DATAGRAM_LINE = 16 << 10  # bytes of a line per datagram, as in Docker
 
 
 class LogSource(msgspec.Struct, frozen=True, kw_only=True):
-    """The container whose lines they are. `tag` is filled in; `details` are labels and variables that log options choose."""
+    """Describes the container that logs. `tag` is already expanded; `details` holds the labels and variables selected by log options."""
 
     id: str
     name: str
@@ -31,30 +31,30 @@ class LogSource(msgspec.Struct, frozen=True, kw_only=True):
 
 class LogDriver(Protocol):
     async def open(self) -> None:
-        """Connect. Raises OSError."""
+        """Connect to the destination. Raises OSError."""
 
     async def send(self, lines: Sequence[LogLine]) -> None:
-        """Lines as the container wrote them. Raises OSError: then it is not known which arrived."""
+        """Send lines as the container wrote them. Raises OSError, after which it is unknown which lines arrived."""
 
     def close(self) -> None:
-        """Idempotent; it may be opened again."""
+        """Close the connection, which can be reopened. Idempotent."""
 
 
 LogDriverFactory = Callable[[LogSource, Mapping[str, str]], LogDriver]
 
 
 def line_text(line: LogLine) -> str:
-    """The line without its end."""
+    """Decode a line and strip its trailing newline."""
     return line.data.decode(errors="replace").removesuffix("\n")
 
 
 def split_long_lines(lines: Sequence[LogLine]) -> Iterator[LogLine]:
-    """Lines that fit into datagrams: a long one becomes several, without a character torn apart."""
+    """Split long lines to fit into datagrams, without splitting a UTF-8 character."""
     for line in lines:
         start, data = 0, line.data
-        while len(data) - start > MAX_DATAGRAM_LINE + 1:  # its end does not count
+        while len(data) - start > MAX_DATAGRAM_LINE + 1:  # the newline does not count
             end = start + MAX_DATAGRAM_LINE
-            while end > start + MAX_DATAGRAM_LINE - 4 and data[end] & 0xC0 == 0x80:  # within a character of UTF-8
+            while end > start + MAX_DATAGRAM_LINE - 4 and data[end] & 0xC0 == 0x80:  # UTF-8 continuation byte
                 end -= 1
             yield LogLine(line.nanos, line.stream, data[start:end])
             start = end
@@ -62,7 +62,7 @@ def split_long_lines(lines: Sequence[LogLine]) -> Iterator[LogLine]:
 
 
 def int_option(options: Mapping[str, str], name: str, default: int) -> int:
-    """Raises InvalidArgument."""
+    """Parse an integer log option. Raises InvalidArgument."""
     try:
         return int(options.get(name) or default)
     except ValueError:
@@ -70,7 +70,7 @@ def int_option(options: Mapping[str, str], name: str, default: int) -> int:
 
 
 def bool_option(options: Mapping[str, str], name: str) -> bool:
-    """False where it is not given. Raises InvalidArgument."""
+    """Parse a boolean log option, which defaults to False. Raises InvalidArgument."""
     value = options.get(name, "")
     if value.lower() not in ("", "0", "f", "false", "1", "t", "true"):
         raise InvalidArgument(f"invalid log opt {name}={value}: use true or false")

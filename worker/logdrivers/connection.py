@@ -1,4 +1,4 @@
-"""A connection to a log server by its address: udp://, tcp://, tcp+tls://, unix:// and unixgram://."""
+"""Connects to a log server at a udp://, tcp://, tcp+tls://, unix:// or unixgram:// address."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ import msgspec
 from common.errors import InvalidArgument
 
 _CONNECT_TIMEOUT = 10.0  # seconds
-# Fluentd waits as long for other Fluentd: a busy server takes and confirms late, and would get all of it again.
+# Seconds, as between Fluentd instances. A busy server reads and acknowledges late, and shorter timeouts would resend everything.
 _SEND_TIMEOUT, ACK_TIMEOUT = 60.0, 190.0
 
 
 class LogServerAddress(msgspec.Struct, frozen=True):
-    """`path` for unix and unixgram, else `host` and `port`."""
+    """Locates a log server: by `path` for unix and unixgram, otherwise by `host` and `port`."""
 
     scheme: str
     host: str = ""
@@ -30,8 +30,10 @@ class LogServerAddress(msgspec.Struct, frozen=True):
 
 
 def parse_address(text: str, schemes: Collection[str], port: int) -> LogServerAddress:
-    """Raises InvalidArgument, also for an account: no log server asks for one, and it would lie on the disk. `port` where the text names
-    none."""
+    """Parse a log server address, with `port` as the default port.
+
+    Raises InvalidArgument, also if the address has credentials: no log server needs them, and they would be stored on disk.
+    """
     try:
         parts = urlsplit(text if "://" in text else f"tcp://{text}")
         found = LogServerAddress(parts.scheme, parts.hostname or "", parts.port or port, parts.path)
@@ -50,18 +52,18 @@ def format_address_examples(schemes: Collection[str]) -> str:
 
 
 class LogServerConnection:
-    """`datagrams`: each `send` is a message of its own."""
+    """Sends data to a log server. If `is_datagram` is true, each `send` is a separate message."""
 
     def __init__(self, address: LogServerAddress, tls: ssl.SSLContext | None = None) -> None:
         self._address = address
         self._tls = tls
         self.is_datagram = address.scheme in ("udp", "unixgram")
         self._socket: socket.socket | None = None
-        self._refused: set[Any] = set()  # families and addresses where nobody takes datagrams
+        self._refused: set[Any] = set()  # (family, address) pairs that refused datagrams
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
 
     async def open(self) -> None:
-        """Raises OSError."""
+        """Connect, closing any previous connection. Raises OSError."""
         self.close()
         async with asyncio.timeout(_CONNECT_TIMEOUT):
             if self.is_datagram:
@@ -90,7 +92,7 @@ class LogServerConnection:
         return made
 
     async def send(self, data: bytes) -> None:
-        """Raises OSError."""
+        """Send `data`. Raises OSError."""
         async with asyncio.timeout(_SEND_TIMEOUT):
             if self._socket is not None:
                 await self._send_datagram(self._socket, data)
@@ -104,19 +106,21 @@ class LogServerConnection:
                 raise ConnectionError("there is no connection to the log server")
 
     async def _send_datagram(self, sock: socket.socket, data: bytes) -> None:
-        """`localhost` may be ::1, and the server at 127.0.0.1 alone: where one address refuses, the next connection is to another one."""
+        """Send a datagram. If it is refused, the next connection tries another address.
+
+        For example, `localhost` may resolve to ::1 first while the server listens only on 127.0.0.1.
+        """
         try:
             await asyncio.get_running_loop().sock_sendall(sock, data)
-            if error := sock.getsockopt(
-                socket.SOL_SOCKET, socket.SO_ERROR
-            ):  # this host refuses before the call returns
+            # a local refusal is reported before the call returns
+            if error := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
                 raise OSError(error, os.strerror(error))
         except ConnectionRefusedError:
             self._refused.add((sock.family, sock.getpeername()))
             raise
 
     async def read(self, seconds: float) -> bytes:
-        """What the server answers in that time; b"" at its end. Raises OSError."""
+        """Return the server's next bytes within `seconds`, or b"" at EOF. Raises OSError."""
         assert self._streams is not None
         async with asyncio.timeout(seconds):
             return await self._streams[0].read(4096)
@@ -125,6 +129,6 @@ class LogServerConnection:
         if self._socket is not None:
             self._socket.close()
         if self._streams is not None:
-            with suppress(RuntimeError):  # the loop has ended
+            with suppress(RuntimeError):  # the event loop is closed
                 self._streams[1].close()
         self._socket = self._streams = None

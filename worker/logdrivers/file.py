@@ -1,4 +1,4 @@
-"""Lines in a file that another program may move away or cut short meanwhile, as logrotate does."""
+"""Appends lines to a file that another process, such as logrotate, may rename or truncate."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from worker.runtime.base import LogLine
 
 
 class FileLogDriver:
-    """Of root alone. One that would be larger than `most` bytes becomes <path>.1, in place of the one before; 0: it may grow."""
+    """Writes a log file that only root can read.
+
+    A file that would exceed `most` bytes is renamed to <path>.1, replacing the previous one. 0 means unlimited.
+    """
 
     def __init__(self, path: Path, most: int = 0) -> None:
         self._path = path
@@ -23,7 +26,7 @@ class FileLogDriver:
         await asyncio.to_thread(self._open)
 
     async def send(self, lines: Sequence[LogLine]) -> None:
-        """All of the lines or none."""
+        """Append all of the lines or none."""
         await asyncio.to_thread(self._append, b"".join(line.data for line in lines))
 
     def close(self) -> None:
@@ -53,7 +56,7 @@ class FileLogDriver:
             raise
 
     def _is_current_file(self) -> bool:
-        """Whether the open file is still the one of that name."""
+        """Return whether the path still refers to the open file."""
         try:
             return self._fd >= 0 and os.path.samestat(os.fstat(self._fd), os.stat(self._path))
         except FileNotFoundError:

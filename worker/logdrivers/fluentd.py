@@ -1,4 +1,4 @@
-"""Fluentd's forward protocol: MessagePack over TCP or a UNIX socket, with the server's word for what arrived where it is asked for."""
+"""Implements Fluentd's forward protocol: MessagePack over TCP or a UNIX socket, with optional acknowledgments."""
 
 from __future__ import annotations
 
@@ -21,25 +21,28 @@ OPTIONS = (
     "fluentd-max-retries", "fluentd-read-timeout", "fluentd-request-ack", "fluentd-retry-wait", "fluentd-sub-second-precision",
     "fluentd-write-timeout",
 )  # fmt: skip
-_EVENT_TIME = 0  # the extension type of a time with nanoseconds
+_EVENT_TIME = 0  # MessagePack extension type for timestamps with nanoseconds
 
 
 class FluentdDriver:
-    """Raises InvalidArgument for options that make no sense. Lines that could not be sent stay in the node's log, whatever buffers and
-    retries the options name."""
+    """Sends lines to Fluentd. Raises InvalidArgument for invalid options.
+
+    The buffer and retry options have no effect, because unsent lines stay in the node's local log.
+    """
 
     def __init__(self, origin: LogSource, options: Mapping[str, str]) -> None:
         address = options.get("fluentd-address") or "tcp://localhost:24224"
         where = parse_address(address, ("tcp", "tls", "unix"), 24224)
         self._connection = LogServerConnection(where, trust.system_client_context() if where.scheme == "tls" else None)
-        bool_option(options, "fluentd-async")  # whether a start waits for the server: the engine's to heed
+        bool_option(options, "fluentd-async")  # only validated; the engine decides whether a start waits
         self._tag = origin.tag
         self._request_ack = bool_option(options, "fluentd-request-ack")
         self._ack_timeout = _duration_option(options, "fluentd-read-timeout") or ACK_TIMEOUT
+        # unacknowledged lines and their chunk ID
         self._unacked: tuple[Sequence[LogLine], str] = (
             (),
             "",
-        )  # lines whose arrival the server did not confirm, and their chunk's id
+        )
         self._subsecond_precision = bool_option(options, "fluentd-sub-second-precision")
         self._common_fields = {**origin.details, "container_id": origin.id, "container_name": f"/{origin.name}"}
 
@@ -58,7 +61,7 @@ class FluentdDriver:
         self._connection.close()
 
     def _chunk_id(self, lines: Sequence[LogLine]) -> str:
-        """Lines that are sent again keep their id, by which a server knows them."""
+        """Return the chunk ID for `lines`. Resent lines keep their ID, so that the server can recognize duplicates."""
         if self._unacked[0] != lines:
             self._unacked = lines, base64.b64encode(os.urandom(16)).decode()
         return self._unacked[1]
@@ -84,7 +87,7 @@ class FluentdDriver:
 
 
 def _duration_option(options: Mapping[str, str], name: str) -> float:
-    """0 where it is not given. Raises InvalidArgument."""
+    """Parse a duration option into seconds, or 0 if it is unset. Raises InvalidArgument."""
     try:
         return parse_duration(options.get(name) or "0") / 1e9
     except ValueError as error:

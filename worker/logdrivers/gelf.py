@@ -1,4 +1,4 @@
-"""GELF, Graylog's format: JSON by UDP (compressed, in pieces where it is long) or TCP."""
+"""Implements GELF, Graylog's format: JSON over TCP, or compressed and chunked over UDP."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ OPTIONS = (
     "gelf-tcp-max-reconnect",
     "gelf-tcp-reconnect-delay",
 )
-_CHUNK_SIZE, _MAX_CHUNKS = 1420, 128  # bytes that pass any network whole; as many pieces as a message may have
+_CHUNK_SIZE, _MAX_CHUNKS = 1420, 128  # bytes that avoid IP fragmentation; GELF's limit per message
 
 
 class GelfDriver:
-    """Raises InvalidArgument for options that make no sense."""
+    """Sends lines in GELF. Raises InvalidArgument for invalid options."""
 
     def __init__(self, origin: LogSource, options: Mapping[str, str]) -> None:
         if not options.get("gelf-address"):
@@ -56,7 +56,7 @@ class GelfDriver:
     async def send(self, lines: Sequence[LogLine]) -> None:
         for line in split_long_lines(lines) if self._connection.is_datagram else lines:
             if not line.data.strip():
-                continue  # a message needs a text
+                continue  # GELF requires a non-empty message
             level, moment = SEVERITIES[line.stream], line.nanos / 1e9
             data = msgspec.json.encode(
                 {**self._fields, "short_message": line_text(line), "timestamp": moment, "level": level}
@@ -81,7 +81,7 @@ class GelfDriver:
 
 
 def split_into_chunks(data: bytes) -> Iterator[bytes]:
-    """Datagrams of one message. One that is too long for the format is cut: what is left of it cannot be read, but does no harm."""
+    """Split a message into GELF datagrams. One that exceeds the chunk limit is truncated, which makes it unreadable but is harmless."""
     if len(data) <= _CHUNK_SIZE:
         yield data
         return

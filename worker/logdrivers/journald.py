@@ -1,4 +1,4 @@
-"""systemd's journal, by its native protocol: a datagram of fields for each line."""
+"""Sends lines to the systemd journal over its native protocol, as one datagram of fields per line."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ OPTIONS = ()
 JOURNAL_SOCKET = "/run/systemd/journal/socket"
 _SEALS = fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_WRITE | fcntl.F_SEAL_SEAL
 _INVALID_FIELD_CHARS = re.compile(r"[^A-Z0-9_]")
-# What the journal takes for words about a program or a unit (systemd.journal-fields(7)), and what this driver says itself.
+# Fields that the journal interprets (systemd.journal-fields(7)) or that this driver sets itself.
 _RESERVED_FIELDS = re.compile(
     r"MESSAGE|MESSAGE_ID|PRIORITY|ERRNO|TID|UNIT|USER_UNIT|DOCUMENTATION|(USER_)?INVOCATION_ID"
     r"|(CODE|SYSLOG|OBJECT|COREDUMP|CONTAINER|IMAGE)_.*"
@@ -60,7 +60,7 @@ class JournaldDriver:
         self._connection.close()
 
     def _send_as_memfd(self, data: bytes) -> None:
-        """What no datagram holds goes as a sealed file in memory."""
+        """Send an entry that is too large for a datagram as a sealed memfd."""
         file = os.memfd_create("log", os.MFD_ALLOW_SEALING | os.MFD_CLOEXEC)
         try:
             os.write(file, data)
@@ -73,13 +73,13 @@ class JournaldDriver:
 
 
 def _user_field_name(name: str) -> str:
-    """The field of a label or variable: a name that has a meaning gets a prefix."""
+    """Return the journal field name for a label or variable. Reserved names get a prefix."""
     name = _INVALID_FIELD_CHARS.sub("_", name.upper()).lstrip("_")
     return f"LABEL_{name}" if _RESERVED_FIELDS.fullmatch(name) else name
 
 
 def _encode_field(name: str, value: str) -> bytes:
-    """ "NAME=value", or with the value's length where it has lines."""
+    """Encode a field as "NAME=value", or in length-prefixed form if the value contains a newline."""
     data = value.encode(errors="replace")
     if b"\n" in data:
         return name.encode() + b"\n" + len(data).to_bytes(8, "little") + data + b"\n"

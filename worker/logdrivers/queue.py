@@ -1,4 +1,4 @@
-"""Lines on their way to a log that may be away for a while, or slow: whoever has one to write never waits."""
+"""Queues lines for a log destination that may be slow or unreachable, so that writers never wait."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ import structlog
 from worker.logdrivers.base import LogDriver
 from worker.runtime.base import LogLine
 
-MAX_QUEUED_LINES = 10_000  # lines that wait; then the oldest go
+MAX_QUEUED_LINES = 10_000  # beyond this, the oldest lines are dropped
 BATCH_SIZE = 500
 RETRY_DELAY = 1.0  # seconds
-FLUSH_TIMEOUT = 2.0  # seconds for what is left when the daemon stops
+FLUSH_TIMEOUT = 2.0  # seconds to flush when the daemon stops
 log = structlog.get_logger()
 
 
 class LogQueue:
-    """`name` is what the log is called where it cannot be written."""
+    """Writes queued lines to a driver in the background. `name` identifies the log in warnings."""
 
     def __init__(self, name: str, driver: LogDriver) -> None:
         self._name = name
@@ -33,7 +33,7 @@ class LogQueue:
         self._has_lines = asyncio.Event()
 
     def put(self, line: bytes) -> None:
-        """One line with its end."""
+        """Queue one line, including its newline."""
         if len(self._lines) >= MAX_QUEUED_LINES:
             self._lines.popleft()
             self._dropped_count += 1
@@ -41,7 +41,7 @@ class LogQueue:
         self._has_lines.set()
 
     async def run(self) -> None:
-        """Write them for ever; when it is cancelled, what is left. What is under way then ends first, so that it is not written twice."""
+        """Write lines until canceled, then flush the rest. A write in progress finishes first, so that it is not repeated."""
         writing: asyncio.Task[None] | None = None
         try:
             while True:
@@ -60,7 +60,7 @@ class LogQueue:
             self._driver.close()
 
     async def _write_batch(self) -> None:
-        """The next lines, which stay where that fails: it is not known which of them arrived."""
+        """Write the next batch. On failure it stays queued, because it is unknown which lines arrived."""
         lines, lost = [self._lines[number] for number in range(min(BATCH_SIZE, len(self._lines)))], self._dropped_count
         told = [LogLine(time.time_ns(), 1, msgspec.json.encode({"lost": lost}) + b"\n")] if lost else []
         try:
@@ -68,7 +68,7 @@ class LogQueue:
                 await self._driver.open()
                 self._is_open = True
             await self._driver.send([*told, *lines])
-        except OSError as error:  # a TimeoutError is one
+        except OSError as error:  # includes TimeoutError
             self._on_write_error(error)
             return
         if self._failing:
@@ -84,7 +84,7 @@ class LogQueue:
         self._driver.close()
 
     def _dequeue_written(self, lines: list[LogLine], lost: int) -> None:
-        """Some of the lines may have gone meanwhile, because others came: they are not lost."""
+        """Dequeue the written lines. Those that overflowed from the queue during the write do not count as dropped."""
         gone = min(self._dropped_count - lost, len(lines))
         self._dropped_count -= lost + gone
         for _ in lines[gone:]:

@@ -1,4 +1,4 @@
-"""The log drivers by name, with the options that each takes."""
+"""Maps each log driver's name to its factory and the options it accepts."""
 
 from __future__ import annotations
 

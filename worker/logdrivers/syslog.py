@@ -1,4 +1,4 @@
-"""Syslog, as local daemons, RFC 3164 and RFC 5424 have it."""
+"""Sends lines to syslog in the local, RFC 3164 or RFC 5424 format."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _FORMATS = ("", "rfc3164", "rfc5424", "rfc5424micro")
 
 
 class SyslogDriver:
-    """Raises InvalidArgument for options that make no sense."""
+    """Sends lines to a syslog server. Raises InvalidArgument for invalid options."""
 
     def __init__(self, origin: LogSource, options: Mapping[str, str]) -> None:
         self._source = origin
@@ -68,19 +68,19 @@ class SyslogDriver:
         if self._format.startswith("rfc5424"):
             moment = datetime.fromtimestamp(line.nanos / 1e9, UTC)
             stamp = moment.isoformat(timespec="microseconds" if self._format == "rfc5424micro" else "seconds")
-            tag = origin.tag.replace(" ", "_")  # a space ends the field
+            tag = origin.tag.replace(" ", "_")  # fields are separated by spaces
             head = f"<{priority}>1 {stamp} {origin.hostname} {tag} {pid} {tag} - "
         else:
             stamp = time.strftime("%b %e %H:%M:%S", time.localtime(line.nanos // 1_000_000_000))
             host = f"{origin.hostname} " if self._format else ""
             head = f"<{priority}>{stamp} {host}{origin.tag}[{pid}]: "
         message = f"{head}{line_text(line)}\n".encode()
-        # RFC 5425: over TLS the length goes first.
+        # RFC 5425: messages over TLS are length-prefixed.
         return b"%d %s" % (len(message), message) if self._tls and self._format.startswith("rfc5424") else message
 
 
 async def _send_datagram(connection: LogServerConnection, message: bytes) -> None:
-    """In one datagram: where the system takes none of that length, as with an endless tag, as much of the message as it does take."""
+    """Send one datagram, halving the message until it fits. A very long tag can make it exceed the system's limit."""
     while True:
         try:
             return await connection.send(message)
@@ -106,7 +106,7 @@ def _tls_context(options: Mapping[str, str]) -> ssl.SSLContext:
         context = trust.create_client_context(files[0])
         if files[1]:
             context.load_cert_chain(files[1], files[2] or None)
-    except OSError as error:  # ssl's errors are among them
+    except OSError as error:  # includes ssl.SSLError
         named = ", ".join(filter(None, files))
         missing = next((file for file in files if file and not Path(file).exists()), "")
         raise InvalidArgument(f"the log driver's certificates cannot be used: {missing or named}: {error}") from None

@@ -1,1 +1,5 @@
-"""This node's place in a cluster: its identity, how it joins and leaves, and what follows from that on this machine."""
+"""Manages this node's cluster membership: its identity, role, certificates and addresses.
+
+`Membership` holds the identity and applies each change to it, including starting and stopping the local manager process.
+`SwarmLifecycle` implements init, join, leave, restore and unlock. `ManagerApi` is the worker's client for the managers' API.
+"""

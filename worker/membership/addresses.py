@@ -1,4 +1,4 @@
-"""Where this node listens and how others reach it: what `--listen-addr` and `--advertise-addr` mean on this machine."""
+"""Resolves `--listen-addr`, `--advertise-addr` and `--data-path-addr` against this host's network interfaces."""
 
 from __future__ import annotations
 
@@ -13,15 +13,18 @@ from common import http
 from common.errors import InvalidArgument, Unavailable
 
 DEFAULT_MANAGER_PORT = 2377
-ADDRESS_AUTOMATIC = "chosen"  # by the node itself, which follows when its machine has another one
-ADDRESS_LOCAL = "own"  # told by the user, and this machine's
-ADDRESS_EXTERNAL = ""  # told by the user: what it belongs to leads here, or it is a name
+ADDRESS_AUTOMATIC = "chosen"  # chosen by the node, which updates it when the host's address changes
+ADDRESS_LOCAL = "own"  # set by the user to an address of this host
+ADDRESS_EXTERNAL = ""  # set by the user to a host name, or an address that is forwarded here
 Interfaces = Mapping[str, Sequence[object]]  # name → addresses
 
 
 class NodeAddresses(msgspec.Struct, frozen=True):
-    """HOST:PORT to listen on, HOST:PORT by which others reach this node, the address of the containers' traffic, and what kind
-    of address others reach this node by."""
+    """Holds a node's addresses.
+
+    `listen` and `advertise` are HOST:PORT, and `data_path` is the address for container traffic. `kind` is the ADDRESS_* constant
+    that describes the advertised address.
+    """
 
     listen: str
     advertise: str
@@ -32,15 +35,16 @@ class NodeAddresses(msgspec.Struct, frozen=True):
 def resolve_node_addresses(
     listen: str, advertise: str, data_path: str, interfaces: Interfaces, *, best: str = ""
 ) -> NodeAddresses:
-    """What a user's wishes mean here; empty ones mean "choose". `best`: the host to choose where the choice is free.
+    """Resolve the user's options, choosing defaults for empty ones. Raises InvalidArgument.
 
-    Raises InvalidArgument.
+    `best` is the host to advertise if the options leave that open.
     """
     listening = listen_address(listen, interfaces)
     free = not advertise and _is_unspecified(listening)
     advertised = advertise_address((best if free else "") or advertise, listening, interfaces)
     if _is_unspecified(listening) and ":" in split_host_port(advertised)[0]:
-        listening = join_host_port("::", split_host_port(listening)[1])  # all addresses are those of IPv6 too
+        # listening on all addresses must then include IPv6
+        listening = join_host_port("::", split_host_port(listening)[1])
     return NodeAddresses(
         listen=listening,
         advertise=advertised,
@@ -50,7 +54,7 @@ def resolve_node_addresses(
 
 
 def source_address_for(host: str, port: int) -> str:
-    """The address of this machine from which it would reach `host`. Raises Unavailable. Blocks: look-ups."""
+    """Return the local address from which this host would reach `host`. This blocks on DNS. Raises Unavailable."""
     try:
         family, kind, protocol, _, remote = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)[0]
         with socket.socket(family, kind, protocol) as probe:
@@ -63,7 +67,7 @@ def source_address_for(host: str, port: int) -> str:
 
 
 def validate_addresses(where: NodeAddresses) -> None:
-    """Raises InvalidArgument where this machine cannot listen there, or nobody could find the advertised address. Blocks: look-ups."""
+    """Raise InvalidArgument if the listen address is not local, or the advertised host does not resolve. This blocks on DNS."""
     if _try_bind(where.listen) == errno.EADDRNOTAVAIL:
         raise InvalidArgument(
             f"--listen-addr: this machine does not have the address {split_host_port(where.listen)[0]}"
@@ -78,14 +82,14 @@ def validate_addresses(where: NodeAddresses) -> None:
 
 
 def describe_port_conflict(listen: str) -> str:
-    """Why no manager can listen at HOST:PORT now, as a sentence; empty where it can."""
+    """Return an error message if HOST:PORT is already in use, otherwise ""."""
     if _try_bind(listen) != errno.EADDRINUSE:
         return ""
     return f"port {split_host_port(listen)[1]} on this machine is in use by another program: end it, or choose another port by --listen-addr"
 
 
 def _try_bind(listen: str) -> int:
-    """The error number with which listening at HOST:PORT fails; 0 where it does not."""
+    """Try to listen on HOST:PORT. Return the errno, or 0 on success."""
     try:
         http.listen_tcp(*split_host_port(listen)).close()
     except OSError as error:
@@ -94,7 +98,7 @@ def _try_bind(listen: str) -> int:
 
 
 def split_host_port(text: str, port: int = DEFAULT_MANAGER_PORT) -> tuple[str, int]:
-    """HOST, HOST:PORT, [IPv6]:PORT → (host, port). Raises InvalidArgument."""
+    """Parse HOST, HOST:PORT or [IPv6]:PORT into (host, port). Raises InvalidArgument."""
     host, number = text, str(port)
     if text.startswith("["):
         host, _, rest = text[1:].partition("]")
@@ -115,23 +119,23 @@ def _is_ip(host: str) -> bool:
 
 
 def join_host_port(host: str, port: int) -> str:
-    """(host, port) → HOST:PORT, with brackets where it is an IPv6 address."""
+    """Format HOST:PORT, with brackets around an IPv6 address."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def with_listen_port(address: str, listen: str) -> str:
-    """HOST:PORT with the port of `listen`. Raises InvalidArgument."""
+    """Return `address` with the port of `listen`. Raises InvalidArgument."""
     return join_host_port(split_host_port(address)[0], split_host_port(listen)[1])
 
 
 def listen_address(wish: str, interfaces: Interfaces) -> str:
-    """HOST:PORT to listen on. Raises InvalidArgument."""
+    """Return the HOST:PORT to listen on. Raises InvalidArgument."""
     host, port = split_host_port(wish or f"0.0.0.0:{DEFAULT_MANAGER_PORT}")
     return join_host_port(_interface_address(host, interfaces) or _parse_ip(host, "--listen-addr"), port)
 
 
 def advertise_address(wish: str, listen: str, interfaces: Interfaces) -> str:
-    """HOST:PORT by which others reach this node. Raises InvalidArgument where it has to be told."""
+    """Return the HOST:PORT at which other nodes reach this one. Raises InvalidArgument if it is unusable or ambiguous."""
     _, listen_port = split_host_port(listen)
     if wish:
         host, port = split_host_port(wish, listen_port)
@@ -147,12 +151,11 @@ def advertise_address(wish: str, listen: str, interfaces: Interfaces) -> str:
 
 
 def host_address(wish: str, interfaces: Interfaces, option: str) -> str:
-    """An address or an interface's name → an address; "" stays "". Raises InvalidArgument."""
+    """Resolve an IP address or interface name to an address; "" is returned unchanged. Raises InvalidArgument."""
     return wish and (_interface_address(wish, interfaces) or _parse_ip(wish, option))
 
 
 def all_addresses(interfaces: Interfaces) -> set[object]:
-    """All addresses of the machine."""
     return {address for listed in interfaces.values() for address in listed}
 
 
@@ -178,7 +181,7 @@ def _parse_ip(host: str, option: str) -> str:
 
 
 def sole_host_address(interfaces: Interfaces) -> str:
-    """The machine's address where there is no choice. Raises InvalidArgument."""
+    """Return the host's only address, preferring IPv4. Raises InvalidArgument if there are none or several."""
     found = [(str(address), name) for name, listed in interfaces.items() for address in listed]
     preferred = [pair for pair in found if ":" not in pair[0]] or found
     if len(preferred) == 1:

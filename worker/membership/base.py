@@ -1,4 +1,4 @@
-"""What the membership needs of the launcher."""
+"""Defines the interface through which membership controls the local manager process."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from common.identity.start import ManagerStart
 
 
 class ManagerProcess(Protocol):
-    """The manager child of this node; shoal/supervisor.py is the real one."""
+    """Controls this node's manager child process. shoal/supervisor.py implements it."""
 
     def set_desired(self, start: ManagerStart | None) -> None:
-        """Let a manager run as `start` says, anew if one runs already; None: let none run."""
+        """Run a manager with these parameters, restarting it if it is already running. None stops it."""
 
     def update(self, identity: Identity) -> None:
-        """Tell the manager that runs of a new certificate, new roots or new managers."""
+        """Send the running manager a new certificate, trust roots or manager list."""
 
     async def wait_stopped(self) -> None:
-        """After `want(None)`: return once no manager runs."""
+        """Wait until the manager has exited, after `set_desired(None)`."""

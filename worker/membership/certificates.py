@@ -1,4 +1,4 @@
-"""Certificates for this node: asked of whichever manager answers, and made part of the identity."""
+"""Requests node certificates from any reachable manager, and merges them into the node's identity."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from worker.membership.addresses import NodeAddresses
 
 
 async def renew_identity(identity: Identity, managers: Iterable[str], cluster_key: str = "") -> Identity:
-    """The identity with a new certificate, in the role that the managers want it to have. Raises ShoalError.
+    """Return the identity with a new certificate, for the role that the managers have assigned. Raises ShoalError.
 
-    `cluster_key`: the digest of a key that a manager has to get with it; only some managers may have it yet.
+    `cluster_key` is the digest of a key that a manager node must receive with it. Some managers may not have that key yet.
     """
 
     async def renew(address: str) -> Identity:
@@ -33,10 +33,7 @@ async def renew_identity(identity: Identity, managers: Iterable[str], cluster_ke
 async def join_cluster(
     remotes: Iterable[str], token: str, wish: JoinRequest, key: str, where: NodeAddresses
 ) -> tuple[Identity, str | None]:
-    """A new identity, as the cluster whose manager is at one of `remotes` gives it, and the key that locks its managers.
-
-    Raises ShoalError.
-    """
+    """Join the cluster through one of `remotes`. Return the new identity and the unlock key, if any. Raises ShoalError."""
 
     async def join(address: str) -> tuple[str, CertificateResponse]:
         root = await requests.fetch_root(address, token)
@@ -58,7 +55,7 @@ def with_addresses(identity: Identity, where: NodeAddresses) -> Identity:
 
 
 def with_certificate(identity: Identity, answer: CertificateResponse, key: str) -> Identity:
-    """`identity` with what a manager answered; `key` is the certificate's."""
+    """Return `identity` updated from a manager's response. `key` is the certificate's private key."""
     known = identity.keys or Keys()
     manages = answer.role == "manager"
     cluster = (answer.cluster_key or known.cluster) if manages else b""

@@ -1,6 +1,6 @@
-"""The steps by which a node founds a cluster, joins one, restores one, leaves it, and is unlocked. Each ends in Membership.become.
+"""Implements the swarm operations of a node: init, join, restore, leave and unlock. Each ends by switching the node's identity.
 
-A step that fails leaves the node what it was; one that is cut off by a crash is finished or may be asked for again.
+An operation that fails leaves the node unchanged. One that a crash interrupts either completes or can be repeated.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from worker.membership.membership import Membership
 from worker.membership.whereabouts import list_host_addresses
 from worker.node import host
 
-JOIN_TIMEOUT = 20.0  # seconds until a join goes on in the background, as Docker's does
-MANAGER_START_TIMEOUT = 30.0  # seconds that a manager may take to come up
-POLL_INTERVAL = 0.05  # seconds between looks
-LEAVE_TIMEOUT = 5.0  # seconds that the other managers may take to let one go
+JOIN_TIMEOUT = 20.0  # seconds; the join then continues in the background, as in Docker
+MANAGER_START_TIMEOUT = 30.0  # seconds
+POLL_INTERVAL = 0.05  # seconds
+LEAVE_TIMEOUT = 5.0  # seconds for the other managers to remove this one
 
 DEFAULT_LISTEN_ADDRESS = (
-    f"0.0.0.0:{addresses.DEFAULT_MANAGER_PORT}"  # what `docker swarm init` says where its user said nothing
+    f"0.0.0.0:{addresses.DEFAULT_MANAGER_PORT}"  # sent by `docker swarm init` if the user gave no --listen-addr
 )
 
 ALREADY_IN_SWARM = (
@@ -43,17 +43,17 @@ ALREADY_IN_SWARM = (
 
 
 class SwarmLifecycle:
-    """One step at a time, under Membership.changing."""
+    """Runs one membership operation at a time, under the membership's transition lock."""
 
     def __init__(self, settings: Settings, membership: Membership, manager: ManagerApi) -> None:
         self._settings = settings
         self._membership = membership
         self._manager = manager
 
-    # -- found
+    # -- init
 
     async def init_cluster(self, wish: dict[str, Any]) -> str:
-        """`wish` is Docker's body of /swarm/init. Returns the node's id."""
+        """Create a cluster and return the node ID. `wish` is the body of Docker's /swarm/init request."""
         async with self._membership.transition_lock:
             if wish.get("ForceNewCluster") and not self._membership.is_standalone:
                 return await self._force_new_cluster(wish)
@@ -79,7 +79,7 @@ class SwarmLifecycle:
         return now.node_id
 
     async def _wait_for_standalone_cluster(self) -> None:
-        """Return once a node that has only just started has its cluster of one."""
+        """Wait until a newly started node has initialized its standalone cluster."""
         with suppress(TimeoutError):
             async with asyncio.timeout(MANAGER_START_TIMEOUT):
                 while True:
@@ -90,7 +90,7 @@ class SwarmLifecycle:
                         await asyncio.sleep(POLL_INTERVAL)
 
     async def _force_new_cluster(self, wish: Mapping[str, Any]) -> str:
-        """After the loss of the quorum: go on as the only manager, with all that this one knows."""
+        """Recover from a loss of quorum by continuing as the only manager, with this manager's state."""
         now = self._membership.identity
         if now.role != "manager":
             raise Unavailable(self._membership.no_manager_reason())
@@ -134,7 +134,7 @@ class SwarmLifecycle:
         await self._wait_for_join()
 
     async def _require_no_user_objects(self, step: str = "joining") -> None:
-        """What users made in a node's own cluster would be lost without a word."""
+        """Raise Conflict if the standalone cluster has user objects, which the operation would silently discard."""
         counts = {kind: await self._count_objects(kind) for kind in ("services", "networks", "configs", "secrets")}
         if own := " and ".join(f"{count} {kind}" for kind, count in counts.items() if count):
             raise Conflict(
@@ -144,10 +144,10 @@ class SwarmLifecycle:
 
     async def _count_objects(self, kind: str) -> int:
         found = msgspec.json.decode(await self._manager.call("GET", f"/{kind}"))
-        return sum(not each.get("Ingress") for each in found)  # that network is every cluster's
+        return sum(not each.get("Ingress") for each in found)  # every cluster has an ingress network
 
     async def _source_address_for(self, remote: str) -> str:
-        """This node's host address on the way to a manager: what others reach it by where the user says nothing."""
+        """Return this host's source address for reaching a manager, which is the default advertise address."""
         ip, port = addresses.split_host_port(remote)
         return await asyncio.to_thread(addresses.source_address_for, ip, port)
 
@@ -175,7 +175,7 @@ class SwarmLifecycle:
     # -- restore
 
     async def restore(self, data: bytes, listen: str, advertise: str, data_path: str) -> str:
-        """Become the only manager of the cluster of which `data` is an unsealed backup. Returns the node's id."""
+        """Restore a cluster from the decrypted backup `data`, with this node as its only manager. Return the node ID."""
         async with self._membership.transition_lock:
             if not self._membership.is_standalone:
                 raise Unavailable(ALREADY_IN_SWARM)
@@ -223,7 +223,7 @@ class SwarmLifecycle:
         raise Unavailable(warning + "Use `--force` to ignore this message.")
 
     async def _leave_quorum(self) -> None:
-        """The other managers should go on with one less; where they cannot be asked, the user has forced it."""
+        """Ask the other managers to remove this one from the quorum. Errors are ignored, because the user forced the leave."""
         try:
             async with asyncio.timeout(LEAVE_TIMEOUT):
                 await self._manager.call("POST", "/shoal/v1/members/farewell", wait=False)
@@ -240,7 +240,7 @@ class SwarmLifecycle:
             await self._membership.unlock(key)
         await self._wait_for_manager()
 
-    # -- both
+    # -- helpers
 
     async def _resolve_addresses(self, listen: str, advertise: str, data_path: str, best: str = "") -> NodeAddresses:
         found = await asyncio.to_thread(list_host_addresses, self._settings.bridge_name)
@@ -253,7 +253,7 @@ class SwarmLifecycle:
             raise Conflict(taken)
 
     async def _wait_for_manager(self) -> None:
-        """Return once this node's manager answers."""
+        """Wait until the local manager responds."""
         try:
             async with asyncio.timeout(MANAGER_START_TIMEOUT):
                 await self._manager.wait_until_up()

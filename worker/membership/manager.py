@@ -1,4 +1,4 @@
-"""The manager as its own node asks it: over its UNIX socket, with patience for one that is only starting."""
+"""Calls the local manager's API over its UNIX socket, retrying while the manager starts."""
 
 from __future__ import annotations
 
@@ -17,9 +17,7 @@ from worker.membership.membership import Membership
 
 T = TypeVar("T")
 SWARM_INFO_PATH = "/shoal/v1/swarm-info"
-_MANAGER_START_TIMEOUT = (
-    30.0  # seconds that a request waits for a manager that does not listen yet: a busy machine takes its time
-)
+_MANAGER_START_TIMEOUT = 30.0  # seconds to wait for the manager to listen; a busy host can be slow
 _RETRY_DELAY = 0.05
 
 
@@ -41,9 +39,7 @@ class ManagerApi:
         self._local_address = f"unix://{settings.manager_socket}"
         self._membership = membership
         self._client = ManagerClient(membership.client_context)
-        self._is_unresponsive = (
-            False  # it was waited for in vain: look-ups do without it at once until it answers again
-        )
+        self._is_unresponsive = False  # after a failed wait, `get` stops retrying until the manager responds again
 
     async def __aenter__(self) -> ManagerApi:
         return self
@@ -78,9 +74,9 @@ class ManagerApi:
         return msgspec.json.decode(data) if response.status == 200 else default
 
     async def call(self, method: str, path: str, body: object = None, *, wait: bool = True, **params: str) -> bytes:
-        """The answer to a request of this node itself; `body` is bytes, or becomes JSON. Raises what the manager raised, and Unavailable.
+        """Send a request to the local manager and return the response body. Raises the manager's error, or Unavailable.
 
-        `wait`: for a manager that is starting.
+        `body` is sent unchanged if it is bytes, otherwise as JSON. `wait` retries while the manager is starting.
         """
         readable = _always if method == "GET" else _never
         return await self.retry_while_starting(
@@ -94,8 +90,7 @@ class ManagerApi:
     async def call_any(
         self, method: str, path: str, body: msgspec.Struct, *limits: RequestTimeout, wait: bool = True
     ) -> bytes:
-        """The answer of this node's manager or, where it has none, of another node's, by the `limits` of ManagerClient.ask_any.
-        Raises what the manager raised."""
+        """Call the local manager or, if this node has none, a remote one with the given `limits`. Raises the manager's error."""
         if self._membership.runs_manager:
             return await self.call(method, path, body, wait=wait)
         return await self._client.call_any(
@@ -103,17 +98,17 @@ class ManagerApi:
         )
 
     def require_local_manager(self) -> None:
-        """Raises Unavailable, with the reason, on a node without a manager."""
+        """Raise Unavailable, with the reason, if this node has no manager."""
         if refusal := self._membership.no_manager_reason():
             raise Unavailable(refusal)
 
     @property
     def has_local_manager(self) -> bool:
-        """Whether this node has a manager, or is about to."""
+        """Return whether this node runs a manager, or is about to."""
         return self._membership.runs_manager
 
     async def wait_until_up(self) -> None:
-        """Return once the manager answers, also one that is only being started, or none is wanted here any more."""
+        """Wait until the manager responds, or until this node should no longer run one."""
         while self._membership.runs_manager:
             try:
                 async with self.request("GET", SWARM_INFO_PATH) as response:
@@ -126,9 +121,11 @@ class ManagerApi:
     async def retry_while_starting(
         self, attempt: Callable[[], Awaitable[T]], *, again: bool = True, readable: Callable[[], bool] = _never
     ) -> T:
-        """Make the attempt, `again` until a manager that is starting listens. Raises Unavailable where none comes, also once it is
-        known what keeps it away, or where this node has stopped to be a manager meanwhile. `readable`: whether the attempt only reads,
-        and may be made again after a manager that another one replaces has cut it off."""
+        """Run `attempt`. With `again`, retry until a starting manager is listening.
+
+        Raises Unavailable on timeout, if the manager is known to be failing, or if this node stops being a manager. `readable`
+        returns whether the attempt is read-only, and can therefore be repeated after a manager restart interrupts it.
+        """
         clock = asyncio.get_running_loop().time
         patience = clock() + _MANAGER_START_TIMEOUT
         while True:

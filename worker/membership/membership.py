@@ -1,8 +1,7 @@
-"""This node's place in a cluster: the one writer of its identity, and who tells others when it becomes another one.
+"""Owns this node's identity: it is the only writer, and notifies other components when the identity changes.
 
-Owns certificate renewal, the change between worker and manager as the managers ask for it, locking, and what follows when
-the machine has another address (whereabouts.py). Becoming part of a cluster and leaving it are the steps of lifecycle.py,
-which end here in `become`.
+It handles certificate renewal, promotion and demotion by the managers, autolock, and changes of the host's address
+(worker/membership/whereabouts.py). Joining and leaving are in worker/membership/lifecycle.py, which calls `switch_identity`.
 """
 
 from __future__ import annotations
@@ -36,15 +35,18 @@ from worker.membership.stand_in import StandInCertificate, StandInFile
 from worker.membership.whereabouts import list_host_addresses
 
 log = structlog.get_logger()
-RENEWAL_BACKOFF = (0.2, 60.0)  # seconds: first and longest pause between two tries to renew
-MIN_RENEWAL_INTERVAL = 10.0  # seconds after a renewal by a CA whose certificates are past their half-life at once
-ADDRESS_POLL_INTERVAL = 2.0  # seconds between looks at the machine's addresses
-MANAGER_STATE_DIRS = ("raft", "usage")  # folders below the root that belong to a manager of one cluster
-STORE_LOCATION_FILE = "swarm/store"  # where that cluster's state moved to (manager/migration/places.py)
+RENEWAL_BACKOFF = (0.2, 60.0)  # initial and maximum seconds between renewal attempts
+MIN_RENEWAL_INTERVAL = 10.0  # seconds, if the CA issues certificates that are already due for renewal
+ADDRESS_POLL_INTERVAL = 2.0  # seconds
+MANAGER_STATE_DIRS = ("raft", "usage")  # directories under the root that belong to one cluster's manager
+STORE_LOCATION_FILE = "swarm/store"  # records where the cluster state was migrated (manager/migration/places.py)
 
 
 class Membership:
-    """Holds the identity; `run()` keeps it good, `watch()` its address. See worker/session/base.py for the session's view of it."""
+    """Holds the node's identity.
+
+    `run` keeps its certificate and role current, and `watch_address` its address. Implements SessionMembership.
+    """
 
     def __init__(self, settings: Settings, file: IdentityFile, identity: Identity, process: ManagerProcess) -> None:
         self._settings = settings
@@ -54,21 +56,18 @@ class Membership:
         self._process = process
         self._stand_in = StandInFile(settings.state)
         self._tls = _build_tls(self._stand_in.effective_identity(identity))
-        self._membership_reset = asyncio.Event()  # replaced whenever the node begins another life
-        self._identity_switched = (
-            asyncio.Event()
-        )  # replaced whenever it takes on an identity with which its servers have to start anew
-        self._session_accepted = asyncio.Event()  # a manager of the present life has spoken
+        self._membership_reset = asyncio.Event()  # replaced when the node changes cluster or is unlocked
+        # replaced on each identity change that requires restarting the servers
+        self._identity_switched = asyncio.Event()
+        self._session_accepted = asyncio.Event()  # set once a manager of the current cluster has responded
         self._reconcile_needed = asyncio.Event()
         self._pending_update: wire.MembershipUpdate | None = None
-        self._session_refusal = ""  # why the managers do not take this node in
-        self._address_error = ""  # what is wrong with its address
-        self._is_clone = False  # another machine is this manager too: none may run here
-        self.transition_lock = (
-            asyncio.Lock()
-        )  # held by whoever takes the node through several steps to another identity
+        self._session_refusal = ""  # why the managers refuse this node
+        self._address_error = ""
+        self._is_clone = False  # another host runs this manager, so it must not run here
+        self.transition_lock = asyncio.Lock()  # held throughout a multi-step identity change
 
-    # -- what others ask
+    # -- queries
 
     @property
     def identity(self) -> Identity:
@@ -80,7 +79,7 @@ class Membership:
 
     @property
     def is_standalone(self) -> bool:
-        """True while the node is a cluster of its own, which nobody has asked for."""
+        """Return whether the node is in its implicit single-node cluster, having neither initialized nor joined a swarm."""
         return not self._identity.cluster_id
 
     @property
@@ -89,15 +88,15 @@ class Membership:
 
     @property
     def runs_manager(self) -> bool:
-        """True where a manager runs on this node, or is about to."""
+        """Return whether a manager runs on this node, or is about to."""
         return self._identity.role == "manager" and not self.is_locked and not self._is_clone
 
     def swarm_status(self) -> str:
-        """What GET /_ping says of the swarm."""
+        """Return the swarm status for GET /_ping."""
         return "locked" if self.is_locked else f"active/{self._identity.role}"
 
     def swarm_info(self) -> dict[str, Any]:
-        """What a node knows of the swarm without a manager, in the words of GET /info."""
+        """Return the swarm fields of GET /info that are known without a manager."""
         return {
             "NodeID": self.node_id,
             "NodeAddr": self._identity.advertise.rpartition(":")[0].strip("[]"),
@@ -109,7 +108,7 @@ class Membership:
 
     @property
     def error(self) -> str:
-        """What keeps this node from its place in the cluster, as a sentence; empty where nothing does."""
+        """Return the error that keeps this node from participating in the cluster, or ""."""
         return self._address_error or self._session_refusal
 
     @property
@@ -117,7 +116,7 @@ class Membership:
         return bool(self._session_refusal)
 
     def no_manager_reason(self) -> str:
-        """Why this node's users cannot see or change the cluster's state here; empty where they can."""
+        """Return why cluster state cannot be viewed or modified on this node, or "" if it can."""
         if self.is_locked:
             return (
                 "Swarm is encrypted and needs to be unlocked before it can be used. "
@@ -133,11 +132,11 @@ class Membership:
         return ""
 
     def managers(self) -> Sequence[str]:
-        """Where sessions may be had, best first. For a copy of a manager nowhere: the first would suffer from it."""
+        """Return the manager addresses in order of preference. A cloned manager gets none, so that it cannot disrupt the original."""
         if self._is_clone:
             return []
         if not self.runs_manager:
-            return [*self._identity.managers]  # also where a manager beside it on this machine has the same address
+            return [*self._identity.managers]  # keep our own address: another manager on this host may have it
         others = (address for address in self._identity.managers if address != self._identity.advertise)
         return [f"unix://{self._settings.manager_socket}", *others]
 
@@ -146,7 +145,7 @@ class Membership:
 
     @property
     def tls(self) -> Tls | None:
-        """None for a cluster of one, and for a locked node without a stand-in."""
+        """Return the TLS contexts, or None for a standalone node or a locked node without a stand-in certificate."""
         return self._tls
 
     def tls_info(self) -> TLSInfo | None:
@@ -156,36 +155,36 @@ class Membership:
         return self._identity.known_keys
 
     def data_path(self) -> str:
-        """The address at which this node takes in the cluster's networks; empty where it is a cluster of its own."""
+        """Return the node's address for overlay traffic, or "" if it is standalone."""
         return self._identity.data_path or self._identity.advertise.rpartition(":")[0].strip("[]")
 
     def wait_for_change(self) -> Coroutine[Any, Any, object]:
-        """Return once the node begins another life than it has at the call."""
+        """Wait until the node gets another ID or cluster, or is unlocked. Changes count from the time of the call."""
         return self._membership_reset.wait()
 
     def wait_for_identity_switch(self) -> Coroutine[Any, Any, object]:
-        """Return once the node has another address, role or life than at the call."""
+        """Wait until the node's address, role or cluster changes. Changes count from the time of the call."""
         return self._identity_switched.wait()
 
     async def wait_until_accepted(self) -> None:
-        """Return once a manager has taken this node's session in, in its present life."""
+        """Wait until a manager of the current cluster has accepted this node's session."""
         await self._session_accepted.wait()
 
-    # -- what changes it
+    # -- transitions
 
     async def start(self) -> None:
-        """Finish what a crash cut off, and let a manager run where the identity asks for one. Once, at the daemon's start."""
+        """Finish any cleanup that a crash interrupted, and start the manager if the role requires one. Call once, at daemon startup."""
         if self._identity.remains:
             await self._save_and_wipe(self._identity)
         await self._check_address()
         self._run_manager()
 
     def set_session_refusal(self, reason: str) -> None:
-        """Managers do not take this node in, for this reason; empty once one does."""
+        """Record why managers refuse this node's sessions, or "" once one accepts."""
         self._session_refusal = reason
 
     def apply_update(self, message: wire.MembershipUpdate) -> None:
-        """A manager says what the node is wanted as. What follows is done by `run`."""
+        """Queue a membership update from a manager, which `run` then acts on."""
         self._pending_update = message
         self._session_accepted.set()
         self._reconcile_needed.set()
@@ -193,14 +192,14 @@ class Membership:
     async def switch_identity(
         self, identity: Identity, *, force_new: bool = False, keep_state: bool = True, unlock_key: str | None = None
     ) -> None:
-        """Take `identity` on, durably, and let the manager run or end as it says.
+        """Durably adopt `identity`, and start or stop the manager to match its role.
 
-        Without `keep_state` what a manager of the old cluster left on disk goes. `unlock_key`: by which the keys of another
-        identity are sealed, as long as no manager says otherwise.
+        Unless `keep_state` is set, the previous manager state is deleted. `unlock_key` encrypts the keys of a new node or cluster
+        identity until a manager sends another one.
         """
         another = identity.node_id != self.node_id or identity.cluster_id != self._identity.cluster_id
         self._process.set_desired(None)
-        await self._process.wait_stopped()  # whoever asks for the manager from now on meets the new one
+        await self._process.wait_stopped()  # later requests must reach the new manager
         if another:
             self._file.unlock_key = unlock_key
             self._address_error, self._is_clone = "", False
@@ -215,7 +214,7 @@ class Membership:
             self._reset_session_state()
 
     async def unlock(self, key: str) -> None:
-        """Go on with the keys that the identity holds sealed; the file stays as it is. Raises Unauthorized."""
+        """Decrypt the identity's keys in memory and resume. The file stays encrypted. Raises Unauthorized."""
         self._set_identity(self._file.unlock(self._identity, key))
         await self._check_address()
         self._run_manager()
@@ -225,7 +224,7 @@ class Membership:
         self._process.set_desired(ManagerStart(self._identity, force_new) if self.runs_manager else None)
 
     async def _save_and_wipe(self, identity: Identity) -> None:
-        """Take `identity` to the disk, and from there what a manager of the life before left: a crash in between is noted down."""
+        """Save `identity` and delete the previous manager state. A flag in the file lets `start` finish the deletion after a crash."""
         await asyncio.to_thread(self._file.save, replace(identity, remains=True))
         await asyncio.to_thread(self._wipe_manager_state)
         await asyncio.to_thread(self._file.save, identity)
@@ -250,15 +249,15 @@ class Membership:
         (self._settings.root / STORE_LOCATION_FILE).unlink(missing_ok=True)
 
     async def wait_until_demoted(self) -> None:
-        """Return once other managers say that this one is none any more. Raises Unavailable where none can be asked."""
+        """Wait until the other managers have demoted this node. Raises Unavailable if none is reachable."""
         others = [address for address in self.managers() if not address.startswith("unix://")]
         while (await certificates.renew_identity(self._identity, others)).role == "manager":  # noqa: ASYNC110 (others cannot tell by an event)
             await asyncio.sleep(RENEWAL_BACKOFF[0])
 
-    # -- what it does by itself
+    # -- background work
 
     async def run(self) -> None:
-        """Follow what the managers say, and renew the certificate in time, for ever."""
+        """Apply membership updates from the managers, and renew the certificate when it is due."""
         backoff = Backoff(*RENEWAL_BACKOFF)
         while True:
             self._reconcile_needed.clear()
@@ -273,7 +272,7 @@ class Membership:
             await wait_wall_clock(wait, self._reconcile_needed)
 
     async def watch_address(self) -> None:
-        """Notice when the machine's address changes, for ever."""
+        """Poll for changes of the host's address."""
         while True:
             await asyncio.sleep(ADDRESS_POLL_INTERVAL)
             async with self.transition_lock:
@@ -299,7 +298,7 @@ class Membership:
             self._run_manager()
 
     def _seconds_until_renewal(self) -> float | None:
-        """Seconds; None where there is nothing to renew."""
+        """Return the seconds until the next renewal, or None if there is no certificate to renew."""
         if not self._tls or self.is_locked:
             return None
         left = self._identity.renew_at - time.time()
@@ -324,7 +323,7 @@ class Membership:
             self._pending_update = None
 
     async def _store_cluster_settings(self, told: wire.MembershipUpdate) -> None:
-        """Where managers are, whom to trust, and the key that locks: with all that a manager goes on as it runs."""
+        """Store the manager list, trust roots and unlock key. None of these requires restarting the manager."""
         known = replace(
             self._identity,
             managers=[*told.managers] or self._identity.managers,
@@ -336,7 +335,7 @@ class Membership:
             await self._update_in_place(known)
 
     async def _reconcile_stand_in(self) -> None:
-        """See to the stand-in: a manager has one as long as a restart would lock it."""
+        """Keep a current stand-in certificate exactly while this is a manager that a restart would lock."""
         present = self._identity.certificate
         if self._file.unlock_key is None or not self.runs_manager:
             self._stand_in.remove()
@@ -345,7 +344,7 @@ class Membership:
             self._stand_in.save(StandInCertificate(present, certificate, key))
 
     async def _update_in_place(self, identity: Identity) -> None:
-        """A change with which nothing has to start anew."""
+        """Save and apply an identity change that requires no restart."""
         await asyncio.to_thread(self._file.save, identity)
         self._identity = identity
         if self._tls is not None:
@@ -353,7 +352,7 @@ class Membership:
         self._process.update(identity)
 
     async def _renew_certificate(self, cluster_key: str) -> None:
-        # The own manager comes last: where it was demoted it is the last to hear of it.
+        # Ask the local manager last: if it was demoted, it is the last to know.
         wanted = await certificates.renew_identity(self._identity, [*reversed(self.managers())], cluster_key)
         log.info("the node has a new certificate", role=wanted.role)
         if wanted.role == self._identity.role:
@@ -375,7 +374,7 @@ def _build_tls(identity: Identity) -> Tls | None:
 
 
 def _missing_cluster_key(told: wire.MembershipUpdate | None, identity: Identity) -> str:
-    """The digest of the cluster's key that this manager has still to get; empty where there is none."""
+    """Return the digest of the cluster key that this manager has yet to receive, or ""."""
     missing = told is not None and identity.role == "manager" and told.cluster_key not in ("", *identity.known_keys)
     return told.cluster_key if told is not None and missing else ""
 

@@ -1,4 +1,4 @@
-"""The certificates that a node lives by."""
+"""Collects the certificates that this node depends on, so that their expiry can be monitored."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from common.textfiles import read_text
 
 
 def collect_node_certificates(identity: Identity, server: Certificate | None) -> dict[str, Certificate]:
-    """`node`: its own in the cluster; `ca`: the root, of several the one that ends first; `server`: that of --tls-cert."""
+    """Return the `node` certificate, the `ca` root that expires first, and the `server` certificate from --tls-cert, if present."""
     found = {}
     if identity.certificate:
         found["node"] = Certificate.from_pem(identity.certificate)
@@ -21,7 +21,7 @@ def collect_node_certificates(identity: Identity, server: Certificate | None) ->
 
 
 def load_server_certificate(path: str) -> Certificate | None:
-    """To be read once, as the server does. What is wrong with the file is the server's to say."""
+    """Read a server's certificate. Call this once at startup, as the server does. Errors yield None, because the server reports them."""
     try:
         return Certificate.from_pem(read_text(path)) if path else None
     except (InvalidArgument, OSError, ValueError):

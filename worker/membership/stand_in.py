@@ -1,7 +1,7 @@
-"""The stand-in: a second certificate, by which a manager's node goes on as a worker while its keys are locked.
+"""Stores the stand-in, a second certificate with which a locked manager node keeps operating as a worker.
 
-It lies in the state folder, which is memory: so it outlives the daemon, as the node's containers do, and goes with the machine's
-power, as they do. Managers take it for a session and little else (manager/ca/guard.py).
+It is kept in the state directory, which is in memory. Like the node's containers, it survives a daemon restart but not a reboot.
+Managers accept it for a session and little else (manager/ca/guard.py).
 """
 
 from __future__ import annotations
@@ -16,7 +16,9 @@ from common.identity import Identity, Keys
 
 
 class StandInCertificate(msgspec.Struct, frozen=True):
-    """`beside` is the node's certificate for which it stands in: a new one needs another stand-in. `key` is its own. All PEM."""
+    """Holds a stand-in certificate and its key, in PEM. `beside` is the node certificate that it replaces; renewal requires a
+    new stand-in.
+    """
 
     beside: str = ""
     certificate: str = ""
@@ -28,7 +30,7 @@ class StandInFile:
         self._path = state / "stand-in.json"
 
     def load(self) -> StandInCertificate:
-        """An empty one where there is none."""
+        """Return the stored stand-in, or an empty one if there is none."""
         try:
             return msgspec.json.decode(self._path.read_bytes(), type=StandInCertificate)
         except (OSError, msgspec.DecodeError):
@@ -41,7 +43,7 @@ class StandInFile:
         self._path.unlink(missing_ok=True)
 
     def effective_identity(self, identity: Identity) -> Identity:
-        """What the node proves itself by: of a locked one its stand-in, where there is one."""
+        """Return the identity to present in TLS. A locked node presents its stand-in, if it has one."""
         if identity.keys is not None or not identity.certificate:
             return identity
         found = self.load()

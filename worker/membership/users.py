@@ -1,6 +1,6 @@
-"""The cluster's users as this node knows them: its manager tells of each change, so no request has to ask.
+"""Authenticates cluster users from a cache that the local manager updates on every change, so requests need no round trip.
 
-Without a manager that is in touch with the others nobody here can tell who was removed: then all users are refused.
+If the local manager is down or has lost contact with the others, revocations could be missed, so all users are refused.
 """
 
 from __future__ import annotations
@@ -20,54 +20,52 @@ from common.users import CredentialDigest, UserRecord
 from worker.membership.manager import ManagerApi
 from worker.membership.membership import Membership
 
-RECONNECT_DELAY = 0.1  # seconds between tries to hear this node's manager
-FRESHNESS_POLL_INTERVAL = 2.0  # seconds between looks whether it is in touch with the others
-CACHE_STALE_TIMEOUT = 10.0  # seconds after which what it has said is not enough any more
-CACHE_WAIT_TIMEOUT = 5.0  # seconds that a request waits for a manager that is starting
+RECONNECT_DELAY = 0.1  # seconds
+FRESHNESS_POLL_INTERVAL = 2.0  # seconds between checks that the manager is in contact with the others
+CACHE_STALE_TIMEOUT = 10.0  # seconds without that confirmation before the cache expires
+CACHE_WAIT_TIMEOUT = 5.0  # seconds that a request waits for a starting manager
 
 _decode = msgspec.json.Decoder(users.UsersUpdate).decode
 
 
 class AuthenticatedUser(NamedTuple):
-    """What a user has shown: by its digest."""
+    """Identifies an authenticated user, and the digest of the token or certificate that they presented."""
 
     user: UserRecord
     digest: bytes
 
 
 class UserAuthenticator:
-    """`run` follows the manager; the rest answers from memory."""
+    """Authenticates users against an in-memory cache, which `run` keeps up to date."""
 
     def __init__(self, manager: ManagerApi, membership: Membership) -> None:
         self._manager = manager
         self._membership = membership
-        self._users: dict[str, UserRecord] = {}  # by id
-        self._credentials: dict[
-            bytes, tuple[UserRecord, CredentialDigest]
-        ] = {}  # by the digest of a token or a certificate
-        self._last_report_times: dict[bytes, float] = {}  # when the manager was last told of a use, on the loop's clock
-        self._unreported_uses: dict[str, set[bytes]] = {}  # what it is to be told of: digests by users' ids
+        self._users: dict[str, UserRecord] = {}  # by ID
+        self._credentials: dict[bytes, tuple[UserRecord, CredentialDigest]] = {}  # by token or certificate digest
+        self._last_report_times: dict[bytes, float] = {}  # event loop time of each credential's last usage report
+        self._unreported_uses: dict[str, set[bytes]] = {}  # credential digests by user ID
         self._cache_current = asyncio.Event()
-        self._cache_updated = asyncio.Event()  # set, and replaced, with all that the manager tells
-        self._last_confirmed_time = 0.0  # when the manager was last in touch with the others, on the loop's clock
+        self._cache_updated = asyncio.Event()  # set and replaced on each update
+        self._last_confirmed_time = 0.0  # event loop time at which the cache was last known to be current
         self._connections: dict[int, tuple[AuthenticatedUser, asyncio.WriteTransport]] = {}
 
     async def authenticate_token(self, token: str) -> AuthenticatedUser:
-        """Raises Unauthorized, Unavailable."""
+        """Authenticate a token. Raises Unauthorized or Unavailable."""
         return await self._authenticate(users.credential_digest(token.encode()), "token")
 
     async def authenticate_certificate(self, der: bytes) -> AuthenticatedUser:
-        """Of a certificate that TLS has verified. Raises Unauthorized, Unavailable."""
+        """Authenticate a client certificate that TLS has verified. Raises Unauthorized or Unavailable."""
         return await self._authenticate(users.credential_digest(der), "certificate")
 
     async def redeem_ticket(self, key: str) -> AuthenticatedUser:
-        """Raises Unauthorized, Unavailable."""
+        """Redeem a single-use ticket. Raises Unauthorized or Unavailable."""
         if not (digest := await self._call_ticket_api("DELETE", key)):
             raise Unauthorized("this ticket was used, or is too old: ask for another one")
         return await self._authenticate(digest, "ticket's token")
 
     async def issue_ticket(self, token: str, address: str) -> str:
-        """For one request of the token's user at the address. Raises Unauthorized, Unavailable."""
+        """Issue a ticket for one request to `address` by the token's user. Raises Unauthorized or Unavailable."""
         shown = await self.authenticate_token(token)
         ticket, key = tickets.new_ticket(address)
         await self._call_ticket_api("PUT", key, shown.digest)
@@ -97,7 +95,7 @@ class UserAuthenticator:
         return AuthenticatedUser(user, digest)
 
     async def issue_dashboard_token(self, token: str) -> str:
-        """One for a page, which ends some hours after its last use, for who has shown another one. Raises Unauthorized, Unavailable."""
+        """Exchange a token for a dashboard token, which expires a few hours after its last use. Raises Unauthorized or Unavailable."""
         user, digest = await self.authenticate_token(token)
         answer = await self._manager.call(
             "POST", users.DASHBOARD_TOKEN_PATH, users.DashboardTokenRequest(user.id, digest), wait=False
@@ -107,12 +105,12 @@ class UserAuthenticator:
         return made or token
 
     async def get_oidc_provider(self) -> bytes:
-        """users.Provider, as JSON. Raises Unavailable."""
+        """Return the OIDC provider (users.Provider) as JSON. Raises Unavailable."""
         self._manager.require_local_manager()
         return await self._manager.call("GET", users.PROVIDER_PATH)
 
     async def sign_in(self, asked: users.SignInRequest) -> users.SignInResponse:
-        """By the provider's answer. Raises Unauthorized, Forbidden, Unavailable."""
+        """Sign in with the OIDC provider's response. Raises Unauthorized, Forbidden or Unavailable."""
         self._manager.require_local_manager()
         answer = await self._manager.call("POST", users.PROVIDER_PATH, asked, wait=False)
         made = msgspec.json.decode(answer, type=users.SignInResponse)
@@ -120,21 +118,21 @@ class UserAuthenticator:
         return made
 
     async def _wait_for_token(self, token: str) -> None:
-        """Whoever has a new token may use it at once."""
+        """Wait until a new token is in the cache, so that it can be used immediately."""
         with suppress(TimeoutError):
             async with asyncio.timeout(CACHE_WAIT_TIMEOUT):
                 while token and users.credential_digest(token.encode()) not in self._credentials:
                     await self._cache_updated.wait()
 
     async def revoke_dashboard_token(self, token: str) -> None:
-        """End a page's token; another one stays as it is. Raises Unauthorized, Unavailable."""
+        """Revoke a dashboard token. Other tokens are unaffected. Raises Unauthorized or Unavailable."""
         user, digest = await self.authenticate_token(token)
         await self._manager.call(
             "DELETE", users.DASHBOARD_TOKEN_PATH, users.DashboardTokenRequest(user.id, digest), wait=False
         )
 
     def _record_use(self, user: UserRecord, shown: CredentialDigest) -> None:
-        """The manager is told once in a while."""
+        """Queue a usage report for the credential, unless one was sent recently."""
         now = asyncio.get_running_loop().time()
         if (
             time.time() - shown.noted > users.USE_REPORT_INTERVAL
@@ -143,7 +141,7 @@ class UserAuthenticator:
             self._unreported_uses.setdefault(user.id, set()).add(shown.digest)
 
     async def _report_uses(self) -> None:
-        """What stays open is in use, too."""
+        """Report recently used credentials to the manager. An open connection counts as use."""
         for passed, _ in self._connections.values():
             if known := self._credentials.get(passed.digest):
                 self._record_use(*known)
@@ -161,7 +159,7 @@ class UserAuthenticator:
 
     @contextmanager
     def track_connection(self, shown: AuthenticatedUser, transport: asyncio.WriteTransport | None) -> Iterator[None]:
-        """What the user has open is cut as soon as he may not have it any more."""
+        """Track an open connection, so that it is aborted as soon as the user's credential or permissions change."""
         if transport is None:
             yield
             return
@@ -173,7 +171,7 @@ class UserAuthenticator:
             del self._connections[key]
 
     async def run(self) -> None:
-        """Follow the manager, for ever."""
+        """Follow the manager's stream of user updates."""
         clock = asyncio.get_running_loop().time
         while True:
             manages = self._membership.runs_manager
@@ -189,7 +187,7 @@ class UserAuthenticator:
 
     @asynccontextmanager
     async def _monitor_freshness(self, limit: asyncio.Timeout) -> AsyncIterator[None]:
-        """Put the limit off as long as the manager is in touch with the others, for which it is asked only where there are users."""
+        """Extend `limit` while the manager is in contact with the others, and report usage. Contact is checked only if users exist."""
 
         async def poll_freshness() -> None:
             while True:

@@ -1,6 +1,6 @@
-"""Whether this node is where others look for it: its machine may have another address now, or a copy of it may run elsewhere.
+"""Checks that this host still has the node's advertised address. The address may have changed, or the node may have been cloned.
 
-Only judges. What follows is the membership's work (membership.py).
+This module only diagnoses; worker/membership/membership.py acts on the result.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ from worker.membership.addresses import (
 from worker.network.kernel import rtnl
 from worker.network.kernel.netlink import NetlinkSocket
 
-PROBE_TIMEOUT = 2.0  # seconds that a manager at the node's address may take to show its certificate
+PROBE_TIMEOUT = 2.0  # seconds
 
 
 class AddressCheckResult(msgspec.Struct, frozen=True):
-    """The identity as it should be. `trouble`: what is wrong, for a user. `double`: another machine is this manager."""
+    """Holds the corrected `identity` and a user-facing error (`trouble`). `double` means that another host is running this manager."""
 
     identity: Identity
     trouble: str = ""
@@ -48,8 +48,11 @@ async def check_advertised_address(
     holder: Callable[[str], Awaitable[str]],
     source: Callable[[Sequence[str]], Awaitable[str]],
 ) -> AddressCheckResult:
-    """`holder` tells which manager answers at host:port, by its node id; `source` from which address this machine reaches managers;
-    both "" for none."""
+    """Check the advertised address, and choose a new one if that is safe.
+
+    `holder` returns the node ID of the manager at a host:port, and `source` the local address that reaches the managers. Both
+    return "" if there is none.
+    """
     host, port = split_host_port(identity.advertise)
     if not _is_missing(host, interfaces):
         return AddressCheckResult(identity)
@@ -76,7 +79,7 @@ async def check_advertised_address(
 
 
 async def probe_manager_id(address: str, context: ssl.SSLContext) -> str:
-    """Which manager listens at host:port, by its verified certificate; "" where none does."""
+    """Return the node ID in the verified certificate of the manager at host:port, or "" if none responds."""
     host, port = split_host_port(address)
     with suppress(OSError, TimeoutError):
         async with asyncio.timeout(PROBE_TIMEOUT):
@@ -88,7 +91,7 @@ async def probe_manager_id(address: str, context: ssl.SSLContext) -> str:
 
 
 async def find_source_address(managers: Sequence[str]) -> str:
-    """This machine's address towards the first manager to which there is a way; "" where there is none."""
+    """Return this host's source address for the first manager to which it has a route, or ""."""
     for address in managers:
         with suppress(Unavailable):
             return await asyncio.to_thread(source_address_for, *split_host_port(address))
@@ -96,12 +99,12 @@ async def find_source_address(managers: Sequence[str]) -> str:
 
 
 def _same_ip_version(host: str, interfaces: Interfaces) -> Interfaces:
-    """Addresses of the same IP version: a machine may be without its IPv4 address for a moment, and reachable by IPv6 to few."""
+    """Keep only the addresses of the same IP version as `host`. An IPv4 address may be missing briefly, and few nodes may reach IPv6."""
     return {name: [a for a in listed if (":" in str(a)) == (":" in host)] for name, listed in interfaces.items()}
 
 
 def _is_missing(host: str, interfaces: Interfaces) -> bool:
-    """A name may lead anywhere, and the loopback is always there."""
+    """Return whether `host` is an IP address that this host lacks. Host names and loopback addresses never count as missing."""
     try:
         address = ip_address(host)
     except ValueError:
@@ -129,9 +132,9 @@ def _lost_address_message(host: str, why: str) -> str:
 
 
 def list_host_addresses(bridge: str) -> dict[str, list[rtnl.Address]]:
-    """Interface name → its global addresses, IPv4 first; none of bridges made for containers. Blocks briefly.
+    """Return the global addresses of each interface, IPv4 first. This blocks briefly.
 
-    `bridge`: the name of the default bridge.
+    Container interfaces are excluded, as is the default bridge, whose name is `bridge`.
     """
     found: dict[str, list[rtnl.Address]] = {}
     with NetlinkSocket() as sock:

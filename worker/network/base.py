@@ -1,7 +1,7 @@
-"""The network's boundary: sandboxes (network namespaces) and their endpoints on networks.
+"""Defines the interfaces of the network layer: sandboxes (network namespaces) and their endpoints on networks.
 
-A sandbox outlives the daemon: its namespace is pinned by a mount below the state folder. Addresses of bridge networks
-are given here, those of overlay networks come with the request (the control plane gave them).
+A sandbox outlives the daemon, because a bind mount in the state directory pins its namespace. This node allocates addresses on
+bridge networks. The control plane allocates those on overlay networks, and they arrive with the request.
 """
 
 from __future__ import annotations
@@ -21,35 +21,39 @@ from worker.web.plan import ProxyInputs
 
 
 class Attachment(msgspec.Struct, frozen=True, kw_only=True):
-    """A wish: put the container on `network` (name or id) with these settings."""
+    """Requests a connection to `network` (a name or ID) with the given settings."""
 
     network: str
     settings: EndpointSettings = EndpointSettings()
 
 
 class PortMapping(msgspec.Struct, frozen=True, kw_only=True):
-    """One published port. On the way in, `host_port` 0 asks for an ephemeral one, `last_host_port` for the first that
-    is free from `host_port` up to it."""
+    """Describes one published port.
+
+    In a request, a `host_port` of 0 selects an ephemeral port, and `last_host_port` selects the first free port in the range that
+    starts at `host_port`.
+    """
 
     protocol: str  # tcp, udp, sctp
     container_port: int
-    host_ip: str = ""  # "": 0.0.0.0 and ::
+    host_ip: str = ""  # "" means 0.0.0.0 and ::
     host_port: int = 0
-    last_host_port: int = 0  # 0: `host_port` alone
+    last_host_port: int = 0  # 0 means no range
 
 
 class ExtraHost(msgspec.Struct, frozen=True, kw_only=True):
-    """A line of /etc/hosts."""
+    """Represents one line of /etc/hosts."""
 
     address: str
     names: tuple[str, ...]
 
 
 class SandboxSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """What a container wants of the network. `dns*`, `extra_hosts` and `links` also go to resolv.conf and hosts.
+    """Specifies a container's networking. `dns*`, `extra_hosts` and `links` are also written to resolv.conf and hosts.
 
-    `assigned`: the control plane gave the addresses on the cluster's networks; elsewise it is asked for them. `privileged`: it may
-    send what it likes on local networks, as it may do anything else to its host. `users`: the user namespace whose the network is.
+    `assigned` means that the control plane has already allocated the addresses on cluster networks; otherwise they are requested.
+    `privileged` disables anti-spoofing on local networks, since such a container controls the host anyway. `users` is the user
+    namespace that owns the network namespace.
     """
 
     container_id: str
@@ -70,10 +74,10 @@ class SandboxSpec(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Sandbox(msgspec.Struct, frozen=True, kw_only=True):
-    """What it got: the namespace's path, the files to mount into the container, endpoints and ports by name."""
+    """Describes an open sandbox: its namespace, the files to mount into the container, its endpoints and its ports."""
 
     container_id: str
-    path: Path  # of the network namespace
+    path: Path  # the network namespace
     resolv_conf: Path
     hosts: Path
     hostname: Path
@@ -82,39 +86,39 @@ class Sandbox(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LocalNodeInfo(msgspec.Struct, frozen=True):
-    """Which node this is, and the address at which it takes in the cluster's networks: empty where there are no other nodes."""
+    """Identifies this node. `data_path` is its address for overlay traffic, or "" on a standalone node."""
 
     node_id: str = ""
     data_path: str = ""
 
 
 class NetworkRef(msgspec.Struct, frozen=True):
-    """What a network is called by."""
+    """Identifies a network by ID and name."""
 
     id: str
     name: str
 
 
 class Networks(Protocol):
-    """All networks of one node and the containers on them."""
+    """Manages the networks of one node and the containers attached to them."""
 
     async def create(self, spec: NetworkSpec) -> str:
-        """Make a network of driver bridge; return its id. Conflict where the name is taken or a subnet overlaps."""
+        """Create a local network and return its ID. Raises Conflict if the name is in use, and Forbidden if a subnet overlaps."""
 
     async def remove(self, network: str) -> None: ...
 
     def inspect(self, network: str) -> NetworkInspect: ...
 
     def lookup(self, network: str) -> NetworkRef:
-        """Its id and name, without a look at all its containers. Raises NotFound."""
+        """Return the network's ID and name. Unlike `inspect`, this does not list its containers. Raises NotFound."""
 
     def list(self) -> Sequence[NetworkInspect]: ...
 
     async def open(self, spec: SandboxSpec) -> Sandbox:
-        """Make the namespace with all endpoints, ports and DNS; all or nothing."""
+        """Create the namespace with its endpoints, ports and DNS, or roll back on failure."""
 
     async def close(self, container_id: str) -> None:
-        """Give everything back: addresses, ports, namespace, files. Idempotent."""
+        """Release the sandbox's addresses, ports, namespace and files. Idempotent."""
 
     async def connect(self, container_id: str, attachment: Attachment) -> EndpointSettings: ...
 
@@ -123,85 +127,91 @@ class Networks(Protocol):
     def sandbox(self, container_id: str) -> Sandbox | None: ...
 
     def rename(self, container_id: str, name: str) -> None:
-        """The container's new name answers in DNS, the old one no more."""
+        """Replace the container's name in DNS."""
 
     def set_links(self, container_id: str, links: Sequence[ExtraHost]) -> None:
-        """Other lines in the hosts file of an open sandbox."""
+        """Replace the link entries in the hosts file of an open sandbox."""
 
     async def recover(self, running: Sequence[str]) -> None:
-        """After a daemon's restart: keep the sandboxes of these containers, close all others, repair."""
+        """After a daemon restart, keep the sandboxes of the `running` containers, close all others and repair the networks."""
 
     def stats(self, container_id: str) -> dict[str, dict[str, int]]:
-        """Interface name → rx_bytes, rx_packets, rx_errors, rx_dropped, tx_…, as Docker's stats show them."""
+        """Return the counters of each interface (rx_bytes, tx_packets and so on), named as in Docker's stats."""
 
     async def diagnose(self, networks: Sequence[str], *, repair: bool) -> tuple[Sequence[str], Sequence[Difference]]:
-        """How the kernel differs from what should be: of the networks with these names or ids, or of everything. Those of them
-        that are known here come first in the answer."""
+        """Compare the kernel with the desired state of `networks` (names or IDs), or of the whole node if it is empty.
+
+        Return the entries of `networks` that exist on this node, and the differences.
+        """
 
 
 class ClusterNetworks(Protocol):
-    """What the session adds: networks, service addresses and published ports that the control plane decided."""
+    """Receives the networks, service VIPs and published ports that the control plane sends through the session."""
 
     @property
     def preserves_client_ip(self) -> bool:
-        """Whether tasks here see the clients of published ports as they are, by whatever node they came in."""
+        """Return whether local tasks see the real client IP on published ports, whichever node accepted the connection."""
 
     @property
     def conflicting_ports(self) -> Sequence[str]:
-        """Published ports of services that other programs of this host have: "22/tcp"."""
+        """Return the published service ports that other processes on this host occupy, such as "22/tcp"."""
 
     @property
     def local_subnets(self) -> Sequence[str]:
-        """Of this node's own networks."""
+        """Return the subnets of this node's local networks."""
 
     async def ensure_network(self, network: Network, *, patient: bool = False) -> None:
-        """Make the overlay network known here, and realise it when the first sandbox needs it. `patient`: where a removed network has its
-        subnet, wait for that one's end."""
+        """Register an overlay network. Its devices are created when the first sandbox needs them.
+
+        If `patient` is set, wait for a deleted network that still holds the subnet to be removed.
+        """
 
     async def remove_unused(self, needed: Callable[[], Collection[str]]) -> None:
-        """Forget the networks that no sandbox is on and whose ids are not `needed`."""
+        """Remove the cluster networks that have no sandboxes and whose IDs are not in `needed()`."""
 
     def wireguard_info(self) -> WireGuard | None:
-        """How this node takes in what is encrypted, for its description; None where there are no other nodes."""
+        """Return the WireGuard public keys and port for the node description, or None on a standalone node."""
 
     def record_keys_sent(self, description: WireGuard | None) -> None:
-        """The managers were sent this."""
+        """Record that `description` was sent to the managers."""
 
     def rotate_keys(self, asked: int) -> None:
-        """How often users have asked for new keys by now."""
+        """Start a key rotation if `asked`, the total number of rotations that users have requested, has changed."""
 
     def attached_containers(self) -> Sequence[str]:
-        """Ids of users' containers that hold, or are asking for, places on the cluster's networks."""
+        """Return the IDs of standalone containers that have, or are requesting, an attachment to a cluster network."""
 
     async def set_peers(self, peers: Sequence[Peer]) -> None:
-        """The full set of what is on other nodes, and of this node's own addresses: the kernel's entries become exactly so."""
+        """Sync the kernel's forwarding entries to the full set of peers, which also includes this node's own addresses."""
 
     @property
     def proxy_error(self) -> str:
-        """Why this node does not lead to web addresses; "" where it does, or need not."""
+        """Return why the proxy cannot serve routes on this node, or "" if there is no error."""
 
     @property
     def raw_config_errors(self) -> Mapping[str, str]:
-        """Why HAProxy does not take the raw lines of web addresses, by address."""
+        """Return HAProxy's error for each route whose raw configuration lines it rejected."""
 
     async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint], web: ProxyInputs | None = None) -> None:
-        """The full set of service endpoints: VIPs, published ports, web addresses and DNS names become exactly so. `web`: what managers
-        say for web addresses beside them, None while none was heard."""
+        """Sync VIPs, published ports, routes and DNS names to the full set of service endpoints.
+
+        `web` holds the proxy's settings and certificates. It is None until a manager has sent them.
+        """
 
 
 class ControlPlane(Protocol):
-    """What the network asks of the control plane itself: places of users' containers on the cluster's networks."""
+    """Requests attachments of standalone containers to cluster networks from the managers."""
 
     def local_node(self) -> LocalNodeInfo: ...
 
     async def attach(
         self, container_id: str, network: str, addresses: Sequence[str], names: Sequence[str]
     ) -> AttachResponse:
-        """A place on the network (name or id), the same again for one who has it; `addresses` are wishes, `names` answer there.
+        """Attach the container to `network` (a name or ID), or return its existing attachment.
 
-        Raises NotFound, Forbidden (not attachable, address in use), InvalidArgument, Conflict (no address is free),
-        Unavailable.
+        `addresses` are the requested IP addresses and `names` are the container's DNS names. Raises NotFound, Forbidden (not
+        attachable, or address in use), InvalidArgument, Conflict (no free address) or Unavailable.
         """
 
     async def detach(self, container_id: str, network_id: str) -> None:
-        """Idempotent. Raises Unavailable."""
+        """Release the attachment. Idempotent. Raises Unavailable."""

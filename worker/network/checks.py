@@ -1,10 +1,10 @@
-"""The doctor's boundary to the parts of the network: one check is what can be compared, and repaired, by itself.
+"""Defines the checks that network components provide to the doctor. Each check can be compared and repaired independently.
 
-Compared are facts: things of the network with a word about each, as they are wanted or as they are.
+A check compares two sets of facts, desired and observed. Facts map each resource to a description of its state:
 
-wanted = {Thing("app", "address 10.0.1.1/24 of bridge br-5f3…"): "is set"}
-found = {}
-compare(wanted, found) → {Thing(…): "address 10.0.1.1/24 of bridge br-5f3… is missing"}
+    desired = {Resource("app", "address 10.0.1.1/24 of bridge br-5f3…"): PRESENT}
+    observed = {}
+    diff_facts(desired, observed) → {Resource(…): "address 10.0.1.1/24 of bridge br-5f3… is missing"}
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ import msgspec
 
 from common.doctor import Difference
 
-PRESENT = ""  # the word about a thing of which nothing but its being there counts
+PRESENT = ""  # the state of a resource that only has to exist
 
 
 class NftTable(msgspec.Struct, frozen=True):
-    """An nftables table that should be what `script` makes where there is none. `place`: in whose namespace it is, for sentences."""
+    """Specifies an nftables table by the `script` that creates it from scratch. `place` names the namespace's owner in messages."""
 
     name: str
     script: str
@@ -29,11 +29,15 @@ class NftTable(msgspec.Struct, frozen=True):
 
 
 class Check(msgspec.Struct, frozen=True, kw_only=True):
-    """`networks`: ids of those that it is about, none for the whole node's. `wanted` is asked on the event loop and changes
-    nothing; it is None where there is nothing to compare now. `read` runs in a pool thread, in the namespace pinned at
-    `namespace` (the host's where that is None), and is not asked where a table is wanted; `ask`, where there is one, is awaited
-    instead, and None from it is nothing to compare. `repair` brings things to what is wanted. `automatic`: also without being
-    asked; not for what a privileged container may have changed on purpose.
+    """Describes how to compare and repair one part of the network.
+
+    * `wanted` returns the desired state, or None to skip the check for now. It runs on the event loop and has no side effects.
+    * `read` returns the observed state. It runs in a pool thread, inside `namespace` (the host's if None), and is not used for
+      tables.
+    * `ask`, if set, is awaited instead of `read`. It may return None to skip the check.
+    * `repair` restores the desired state.
+    * `networks` holds the IDs of the affected networks. It is empty for a node-wide check.
+    * `automatic` includes the check in background scans. Turn it off for state that a privileged container may change on purpose.
     """
 
     name: str
@@ -46,11 +50,11 @@ class Check(msgspec.Struct, frozen=True, kw_only=True):
     automatic: bool = True
 
 
-CheckSource = Callable[[], Iterable[Check]]  # the checks of one part of the network, as it is now
+CheckSource = Callable[[], Iterable[Check]]  # returns a component's current checks
 
 
 class Resource(msgspec.Struct, frozen=True, order=True):
-    """`network` is a name, empty for what belongs to the whole node; `what` names the thing as a sentence's subject."""
+    """Identifies a checked resource. `network` is a network name, or "" if node-wide. `what` is the noun phrase used in messages."""
 
     network: str
     what: str
@@ -60,7 +64,7 @@ Facts = Mapping[Resource, str]
 
 
 def diff_facts(wanted: Facts, found: Facts) -> dict[Resource, str]:
-    """A sentence about each thing that differs."""
+    """Return a message for each resource whose observed state differs from its desired state."""
     return {
         thing: _describe_difference(thing.what, wanted.get(thing), found.get(thing))
         for thing in sorted(wanted.keys() | found.keys())

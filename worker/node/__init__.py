@@ -1,1 +1,1 @@
-"""What every part of a node may use: its events, locks, and what the machine is."""
+"""Provides what all worker components share: the `Engine` bundle, the event bus, keyed locks, host information and HTTP helpers."""

@@ -1,4 +1,4 @@
-"""Processes of ours that live on beside the daemon: the next daemon finds them again."""
+"""Starts helper processes that outlive the daemon. A restarted daemon finds and reuses them."""
 
 from __future__ import annotations
 
@@ -6,13 +6,17 @@ import subprocess
 import sys
 from pathlib import Path
 
-START_TIMEOUT = 10.0  # seconds that one may take to begin
+START_TIMEOUT = 10.0  # seconds
 _SOURCE_ROOT = str(Path(__file__).resolve().parents[2])
 
 
 def start_detached(module: str, argument: str, errors: Path, stdin: int = subprocess.DEVNULL) -> None:
-    """Run `python -m MODULE ARGUMENT`, which leaves the process that starts here at once. It has the standard library and our own
-    modules, nothing else; what it says goes to the file `errors`. Blocks. Raises OSError, subprocess.SubprocessError."""
+    """Run `python -m MODULE ARGUMENT`, which must daemonize immediately.
+
+    This blocks. Raises OSError or subprocess.SubprocessError.
+
+    The process can import only the standard library and Shoal's own modules. Its output goes to the file `errors`.
+    """
     with errors.open("wb") as file:
         subprocess.run(
             [sys.executable, "-S", "-P", "-m", module, argument],

@@ -1,4 +1,4 @@
-"""CDI files (Container Device Interface): in them vendors say what a container needs for each device of this machine."""
+"""Reads Container Device Interface (CDI) specs, in which vendors describe what a container needs in order to use each device."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ HookName = Literal["prestart", "createRuntime", "createContainer", "startContain
 
 
 class _CdiStruct(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """What is not here of a file is named among the notes."""
+    """Serves as the base of all CDI structs. Unknown fields are reported as warnings."""
 
 
 class DeviceNode(_CdiStruct, frozen=True, kw_only=True):
-    """The host's node says what the file leaves out of type and numbers. Permissions: some of "rwm", or "none"."""
+    """Describes a device node. An omitted type or number is taken from the host's node. `permissions` is a subset of "rwm", or "none"."""
 
     path: str
     host_path: str = ""
@@ -71,14 +71,17 @@ class CdiFile(_CdiStruct, frozen=True, kw_only=True):
 
 
 class CdiDevices(msgspec.Struct, frozen=True):
-    """What each device of this machine needs, by its full name. `notes` are sentences about what does not count, and why."""
+    """Holds the container edits for each device by fully qualified name. `notes` are warnings about what was ignored, and why."""
 
     devices: dict[str, list[ContainerEdits]] = {}
     notes: list[str] = []
 
 
 def discover_cdi_devices(folders: Iterable[str]) -> CdiDevices:
-    """Later folders win. Of two files in one folder with the same device nobody can say which is right: neither counts."""
+    """Load the CDI specs.
+
+    Later directories take precedence. A device that is defined twice in one directory is ambiguous and is ignored.
+    """
     found, origins, doubted = CdiDevices(), dict[str, Path](), set[str]()
     for folder in dict.fromkeys(folders):
         for path in sorted(Path(folder).glob("*.*")):

@@ -1,4 +1,4 @@
-"""Engine events: published by the parts of the worker, streamed by GET /events, kept for a while so that `since` works."""
+"""Distributes engine events from the worker's components to GET /events, and keeps recent ones to support `since`."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from collections.abc import AsyncGenerator, Mapping
 
 import msgspec
 
-HISTORY_SIZE = 1024  # events, as Docker keeps for `since`
-MAX_BACKLOG = 4096  # events that a slow subscriber may lag behind before it is cut off
+HISTORY_SIZE = 1024  # events kept for `since`, as in Docker
+MAX_BACKLOG = 4096  # events by which a subscriber may lag before it is dropped
 
 
 class Actor(msgspec.Struct, frozen=True):
@@ -19,7 +19,7 @@ class Actor(msgspec.Struct, frozen=True):
 
 
 class EngineEvent(msgspec.Struct, frozen=True):
-    """One event in Docker's shape; `time_nano` in nanoseconds since the epoch."""
+    """Describes one event in Docker's format. `time_nano` is Unix time in nanoseconds."""
 
     type: str = msgspec.field(name="Type")  # container, image, volume, network, daemon, service, node, secret, config
     action: str = msgspec.field(name="Action")
@@ -30,7 +30,7 @@ class EngineEvent(msgspec.Struct, frozen=True):
 
 
 class EventBus:
-    """Fan-out to any number of subscribers; publishing never waits."""
+    """Fans events out to any number of subscribers. Publishing never blocks."""
 
     def __init__(self) -> None:
         self._recent: deque[EngineEvent] = deque(maxlen=HISTORY_SIZE)
@@ -60,7 +60,7 @@ class EventBus:
         return tuple(self._recent)
 
     async def subscribe(self, *, since_nano: int | None = None) -> AsyncGenerator[EngineEvent, None]:
-        """Events from `since_nano` on (None: from now), until the caller stops or lags behind too far."""
+        """Yield events from `since_nano` (or from now, if None), until the caller stops or falls too far behind."""
         queue: asyncio.Queue[EngineEvent | None] = asyncio.Queue(MAX_BACKLOG)
         past = [e for e in self._recent if e.time_nano >= since_nano] if since_nano is not None else []
         self._subscribers.add(queue)

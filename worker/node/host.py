@@ -1,4 +1,4 @@
-"""What this machine is: the facts behind GET /info and /version."""
+"""Collects information about the host for GET /info and GET /version."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
 
 
 def architecture() -> str:
-    """The machine's architecture in OCI's words: amd64, arm64, …"""
+    """Return the host's architecture as OCI names it, such as amd64 or arm64."""
     machine = platform.machine()
     return _ARCHITECTURES.get(machine, machine)
 
@@ -42,7 +42,7 @@ def hostname() -> str:
 
 @cache
 def operating_system() -> str:
-    """PRETTY_NAME of os-release, "Linux" where there is none."""
+    """Return PRETTY_NAME from os-release, or "Linux" if it is missing."""
     for line in _read_lines("/etc/os-release"):
         key, _, text = line.partition("=")
         if key == "PRETTY_NAME":
@@ -51,12 +51,12 @@ def operating_system() -> str:
 
 
 def tool_versions(settings: Settings) -> dict[str, str]:
-    """The first line of `--version` of the programs that the engine stands on."""
+    """Return the versions of the OCI runtime and conmon, by executable name."""
     return {Path(program).name: _try_get_version(program) for program in (settings.runtime, settings.conmon)}
 
 
 def _try_get_version(program: str) -> str:
-    """ "unknown" where it does not say so soon, as on a machine with too much work. The next question may find it out."""
+    """Return the executable's version, or "unknown" if it fails or times out. Failures are not cached."""
     try:
         return _query_version(program)
     except (OSError, subprocess.TimeoutExpired):
@@ -71,7 +71,7 @@ def _query_version(program: str) -> str:
 
 
 def host_info(settings: Settings, node_id: str) -> dict[str, Any]:
-    """The part of GET /info that only the machine and the settings decide. Runs programs: not for the event loop."""
+    """Return the fields of GET /info that depend only on the host and the settings. This runs subprocesses, so call it in a thread."""
     limits = supported_limits(cgroup_hierarchies())
     cdi = discover_cdi_devices(settings.cdi_spec_dirs)
     tools = [f"{name} {version}" for name, version in tool_versions(settings).items()]
@@ -132,7 +132,7 @@ def host_info(settings: Settings, node_id: str) -> dict[str, Any]:
 
 
 def supported_limits(where: CgroupHierarchies) -> dict[str, bool]:
-    """Which limits the machine's control groups can keep, in the words of GET /info."""
+    """Return which resource limits the host's cgroups support, keyed as in GET /info."""
     if where.version == 2:
         controllers = set(read_cgroup_file(where.v2 / "cgroup.controllers").split()) if where.v2 else set()
         swap = "memory" in controllers
@@ -153,7 +153,7 @@ def supported_limits(where: CgroupHierarchies) -> dict[str, bool]:
 
 
 def _init_binary_name() -> str:
-    """The program behind `--init`, empty where none is installed."""
+    """Return the name of the executable used for `--init`, or "" if none is installed."""
     try:
         return find_init_binary().name
     except Unavailable:
@@ -195,19 +195,19 @@ def _registry_config(settings: Settings) -> dict[str, Any]:
         "InsecureRegistryCIDRs": [*networks, "::1/128", "127.0.0.0/8"],
         "IndexConfigs": indexes,
         "Mirrors": found[DEFAULT_DOMAIN] or None,
-        "Own": own,  # the cluster's own registry: Docker's clients do not look for it
-        "Asks": True,  # what a stack's images mean, as nodes of the last release do not
+        "Own": own,  # the cluster's registry; Docker clients ignore this key
+        "Asks": True,  # this daemon resolves stack images; the previous release left that to clients
     }
 
 
 def _address_pools(settings: Settings) -> list[dict[str, Any]]:
-    """What the subnets of new networks are cut from."""
+    """Return the address pools from which new networks get their subnets."""
     pools = (text.rpartition(":") for text in (*settings.address_pools, *settings.ipv6_pools))
     return [{"Base": base, "Size": int(size)} for base, _, size in pools]
 
 
 def filesystem_type(path: Path) -> str:
-    """The type of the file system that holds `path`: the longest mount point above it."""
+    """Return the type of the file system that holds `path`, determined by the longest matching mount point."""
     found, length = "unknown", -1
     for line in _read_lines("/proc/self/mountinfo"):
         fields = line.split()

@@ -1,4 +1,4 @@
-"""Locks by name: what concerns one thing waits for its turn, what concerns another does not wait for it."""
+"""Provides per-key locks, so that work on one object is serialized without blocking work on others."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from weakref import WeakValueDictionary
 
 
 class KeyedLocks:
-    """`async with locks["name"]: …`; a lock exists while somebody holds it or waits for it."""
+    """Creates locks on demand: `async with locks["name"]: …`. A lock exists only while a task holds it or waits for it."""
 
     def __init__(self) -> None:
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()

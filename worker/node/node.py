@@ -1,4 +1,4 @@
-"""The parts of one worker, put together once by worker/daemon.py and handed to everything that serves a request."""
+"""Bundles the worker's components. worker/daemon.py builds the bundle once and passes it to all request handlers."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Engine:
-    """The engine of one node. Each part is the real implementation of the boundary in its package's base.py."""
+    """Holds one node's engine components. Each implements the interface in its package's base.py."""
 
     settings: Settings
     events: EventBus
@@ -42,5 +42,5 @@ class Engine:
 
     @cached_property
     def distribution(self) -> Distribution:
-        """Made by the first who needs a registry: a node that has its images needs no memory for it."""
+        """Return the registry client. It is created on first use, to save memory on nodes that already have their images."""
         return self.distribute()

@@ -1,4 +1,4 @@
-"""A pool of HTTP connections that is there only while somebody uses it: a node at rest keeps none."""
+"""Provides an HTTP connection pool that exists only while it is in use, so an idle node keeps no connections."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import aiohttp
 
 
 class LazySessionPool:
-    """`make` makes the session."""
+    """Shares one aiohttp session, created on demand by `make` and closed when the last `use()` block exits."""
 
     def __init__(self, make: Callable[[], aiohttp.ClientSession]) -> None:
         self._session_factory = make
@@ -29,7 +29,7 @@ class LazySessionPool:
 
     @property
     def session(self) -> aiohttp.ClientSession:
-        """Inside `use()`."""
+        """Return the session. Access it only inside `use()`."""
         if self._session is None:
             self._session = self._session_factory()
         return self._session

@@ -1,4 +1,4 @@
-"""The proxy on the way to an address, by HTTP_PROXY, HTTPS_PROXY and NO_PROXY, as Go's programs read them, and so Docker."""
+"""Selects an outbound proxy from HTTP_PROXY, HTTPS_PROXY and NO_PROXY, with the same rules as Go and therefore Docker."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from yarl import URL
 
 
 def proxy_for_url(target: URL) -> URL | None:
-    """None where it is reached without one, as loopback addresses always are."""
+    """Return the proxy for the URL, or None for a direct connection. Loopback addresses are never proxied."""
     found = _getenv(f"{target.scheme}_proxy")
     if not found or target.host is None or _is_exempt(target.host.rstrip("."), target.port):
         return None
@@ -35,8 +35,10 @@ def _no_proxy_entries() -> Iterator[str]:
 def _matches_entry(
     entry: str, host: str, address: ipaddress.IPv4Address | ipaddress.IPv6Address | None, port: int | None
 ) -> bool:
-    """`*`, a network, an address or a name; the last two with a port where only that is meant. A name covers those below it, too;
-    with a dot before it, only those."""
+    """Return whether a NO_PROXY entry matches. It is `*`, a CIDR, or an address or name with an optional port.
+
+    A name also matches its subdomains. With a leading dot, it matches only its subdomains.
+    """
     if entry == "*":
         return True
     if "/" in entry:
@@ -54,7 +56,7 @@ def _matches_entry(
 
 
 def _split_host_port(entry: str) -> tuple[str, str]:
-    """(name or address, port or "")."""
+    """Split an entry into its host and its port, which may be ""."""
     if entry.startswith("["):
         name, _, rest = entry[1:].partition("]")
         return name, rest.removeprefix(":")

@@ -1,4 +1,4 @@
-"""What a registry's refusals mean: its error codes become Docker's sentences."""
+"""Translates a registry's error responses into errors with Docker's messages."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _DEFAULT_MESSAGES = {
 
 
 class RegistryError(Exception):
-    """A registry's answer that is no success. `code` is one of the distribution specification's, or empty."""
+    """Represents an error response from a registry. `code` is an OCI distribution error code, or ""."""
 
     def __init__(self, status: int, body: bytes, url: str, *, scope_lacks: bool = False) -> None:
         self.status = status
@@ -33,7 +33,7 @@ class RegistryError(Exception):
 
     @property
     def text(self) -> str:
-        """ "manifest unknown: manifest unknown", as Docker writes it."""
+        """Return the error in Docker's format, such as "manifest unknown: manifest unknown"."""
         return f"{self.code.lower().replace('_', ' ')}: {self.message}" if self.code else self.message
 
 
@@ -47,11 +47,11 @@ def _parse_first_error(body: bytes) -> tuple[str, str]:
 
 
 class PullDenied(NotFound):
-    """The registry may have the image for another account."""
+    """Signals that a pull was denied, and might succeed with other credentials."""
 
 
 def pull_error(refusal: RegistryError, reference: Reference) -> ShoalError:
-    """For who wanted to read `reference`. Never 401: Docker's client would ask for an account on its own."""
+    """Convert an error from pulling `reference`. The result is never a 401, which would make Docker's client prompt for credentials."""
     about = ("image", reference.familiar)
     if refusal.code in ("DENIED", "UNAUTHORIZED"):
         return PullDenied(
@@ -68,7 +68,7 @@ def pull_error(refusal: RegistryError, reference: Reference) -> ShoalError:
 
 
 def translate_registry_error(refusal: RegistryError) -> ShoalError:
-    """For everybody else: the registry's own words."""
+    """Convert an error from any other operation, keeping the registry's message."""
     if refusal.status == 429 or refusal.status >= 500:
         return Unavailable(refusal.text)
     kinds = {401: Unauthorized, 403: Forbidden, 404: NotFound, 413: TooLarge}

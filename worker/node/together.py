@@ -1,4 +1,4 @@
-"""Independent steps at the same time, failing as one: the first error counts, the other steps are cancelled and awaited."""
+"""Runs independent coroutines concurrently. If one fails, the others are canceled and awaited, and the first error is raised."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Users of containers that are others than the machine's (`--userns-remap`): one user namespace for the node's containers.
+"""Implements `--userns-remap`, with one user namespace shared by the node's containers.
 
-On the disk everything has the ids that containers see, so layers, volumes and writable layers are the same with and without:
-mounts of them translate (mount_setattr(2)), which needs Linux 5.19, and 6.3 where the root folder lies on a tmpfs.
+Files on disk have the IDs that containers see, so images, volumes and writable layers are identical with and without remapping.
+Idmapped mounts (mount_setattr(2)) translate the IDs. They need Linux 5.19, or 6.3 if the root directory is on tmpfs.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from common.subids import SUBID_COUNT, Subids, resolve_subids
 from worker.runtime import syscalls
 from worker.runtime.syscalls import MNT_DETACH, MS_BIND, UMOUNT_NOFOLLOW, mount, unmount
 
-_HOLDER_COMMAND = ("sh", "-c", "echo; exec cat")  # says when it is there, and ends with its standard input
+_HOLDER_COMMAND = ("sh", "-c", "echo; exec cat")  # prints a line when ready, and exits when stdin closes
 
 
 class UserNamespace:
-    """`start_up()` before anything else. Without the setting containers share the machine's users."""
+    """Manages the user namespace. Call `start_up` first. Without the setting, containers use the host's user namespace."""
 
     def __init__(self, settings: Settings) -> None:
         self._root = settings.root
@@ -33,12 +33,12 @@ class UserNamespace:
 
     @property
     def namespace_path(self) -> Path:
-        """The user namespace, pinned. Its name tells the ids, so that one of other settings is another one."""
+        """Return the path at which the user namespace is pinned. It includes the IDs, so changing the settings creates a new namespace."""
         assert self.ids is not None
         return self._directory / f"{self.ids.uid}.{self.ids.gid}"
 
     def start_up(self) -> None:
-        """Raises Unsupported where the kernel or the file system cannot translate ids."""
+        """Create and pin the user namespace. Raises Unsupported if the kernel or file system lacks idmapped mounts."""
         if self.ids is None:
             return
         for above in self._directory.parents:
@@ -47,10 +47,11 @@ class UserNamespace:
                     f"userns-remap needs a --state that all users may walk to, which {above} does not let them"
                 )
         ensure_private_dir(self._directory)
+        # left by an interrupted start
         for left in (
             *self._directory.glob("layers-*/*"),
             *self._directory.glob("layers-*"),
-        ):  # of a start that was killed
+        ):
             _remove_mount_point(left)
         if not self._is_pinned():
             self.namespace_path.touch()
@@ -70,11 +71,11 @@ class UserNamespace:
         return self.namespace_path.exists() and self.namespace_path.stat().st_dev != self._directory.stat().st_dev
 
     def is_remapped(self, host: HostConfig) -> bool:
-        """Whether the container's users are others than the machine's."""
+        """Return whether the container runs in the remapped user namespace."""
         return self.ids is not None and host.userns_mode != "host"
 
     def open_idmapped_mount(self, path: Path | str, *, recursive: bool = False) -> int:
-        """A mount of `path`, not yet in any place, in which the ids of the disk are those of containers. Raises OSError."""
+        """Return the descriptor of a detached, idmapped mount of `path`. Raises OSError."""
         namespace = os.open(self.namespace_path, os.O_RDONLY | os.O_CLOEXEC)
         try:
             return syscalls.open_idmapped_mount(str(path), namespace, recursive=recursive)
@@ -83,10 +84,10 @@ class UserNamespace:
 
 
 def _remove_mount_point(point: Path) -> None:
-    """Unmount what is there, then remove the mount point: never anything in what was mounted."""
-    with suppress(OSError):  # nothing is mounted there
+    """Unmount and remove a mount point, without ever deleting the mounted content."""
+    with suppress(OSError):  # nothing is mounted
         unmount(str(point), MNT_DETACH | UMOUNT_NOFOLLOW)
-    point.rmdir()  # which a mount point refuses
+    point.rmdir()  # fails if it is still mounted
 
 
 def user_namespace_path(users: UserNamespace | None) -> str:
@@ -94,8 +95,7 @@ def user_namespace_path(users: UserNamespace | None) -> str:
 
 
 def map_to_host_ids(pid: int, user: Mapping[str, int]) -> tuple[int, int]:
-    """The ids that `user` (uid and gid, in OCI's words) of the process's user namespace has on the machine. Raises Conflict where the
-    process has just ended."""
+    """Map an OCI `user` (uid and gid) in the process's user namespace to host IDs. Raises Conflict if the process has exited."""
     try:
         begins = [int(Path(f"/proc/{pid}/{kind}_map").read_text().split()[1]) for kind in ("uid", "gid")]
     except (OSError, IndexError):
@@ -105,14 +105,14 @@ def map_to_host_ids(pid: int, user: Mapping[str, int]) -> tuple[int, int]:
 
 
 def create_owned_netns(users: str, path: Path) -> None:
-    """Pin a network namespace at `path` that belongs to the user namespace `users`: only so may those see it in /sys."""
+    """Pin a new network namespace at `path`, owned by the user namespace `users`. That ownership lets containers see it in /sys."""
     with _namespace_holder("nsenter", f"--user={users}", "--", "unshare", "--net") as pid:
         mount(f"/proc/{pid}/ns/net", str(path), flags=MS_BIND)
 
 
 @contextmanager
 def _namespace_holder(*command: str) -> Iterator[int]:
-    """The pid of a process that lives in what the command makes, as long as the block lasts."""
+    """Yield the PID of a process that stays in the namespaces created by `command` until the block exits."""
     with subprocess.Popen([*command, "--", *_HOLDER_COMMAND], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdin is not None
         assert process.stdout is not None

@@ -1,4 +1,4 @@
-"""Fetching what is behind a web address that a user gives."""
+"""Fetches user-supplied URLs, without letting redirects reach this host's own services."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _MAX_REDIRECTS = 10
 
 @asynccontextmanager
 async def fetch_url(url: str, failed: str) -> AsyncIterator[ClientResponse]:
-    """The answer to a GET, to be read inside the block. Raises InvalidArgument, NotFound; `failed` begins that sentence."""
+    """Yield the response to a GET request. Raises InvalidArgument or NotFound, with `failed` as the message prefix."""
     try:
         async with _follow_redirects(url) as response:
             if response.status != 200:
@@ -36,9 +36,9 @@ async def fetch_url(url: str, failed: str) -> AsyncIterator[ClientResponse]:
 
 @asynccontextmanager
 async def _follow_redirects(url: str) -> AsyncIterator[ClientResponse]:
-    """What comes after its redirects; each address is reached by its own proxy. Raises ClientError, TimeoutError.
+    """Follow redirects, choosing the proxy for each URL, and yield the final response. Raises ClientError or TimeoutError.
 
-    Only who gives the address may mean this machine's own servers: another machine's redirect does not lead to them.
+    To prevent SSRF, a redirect may point to this host only if the original URL did.
     """
     names, target = _GuardedResolver(), URL(url)
     async with ClientSession(
@@ -54,12 +54,12 @@ async def _follow_redirects(url: str) -> AsyncIterator[ClientResponse]:
                 target = response.url.join(URL(place))
             if outside:
                 _reject_local_address(target.host or "")
-                names.checked = proxy_for_url(target) is None  # else the name that is looked up is the proxy's
+                names.checked = proxy_for_url(target) is None  # with a proxy, only the proxy's name is resolved
         raise ClientError(f"it redirects more than {_MAX_REDIRECTS} times")
 
 
 class _GuardedResolver(ThreadedResolver):
-    """Looks names up; with `checked` none may be this machine's."""
+    """Resolves host names. While `checked` is set, it rejects those that resolve to this host."""
 
     checked = False
 
@@ -75,13 +75,13 @@ class _GuardedResolver(ThreadedResolver):
     async def resolves_to_local(self, target: URL) -> bool:
         try:
             found = await self.resolve(target.host or "", target.port or 0, socket.AF_UNSPEC)
-        except OSError:  # a proxy may know it
+        except OSError:  # a proxy may be able to resolve it
             return False
         return any(is_local_address(one["host"]) for one in found)
 
 
 def _reject_local_address(host: str) -> None:
-    """Raises ClientError."""
+    """Raise ClientError if `host` is an address of this host."""
     if is_local_address(host):
         raise ClientError(
             f"it redirects to {host}, which is this machine's own: give that address itself if you mean it"

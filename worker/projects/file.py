@@ -1,4 +1,4 @@
-"""A compose file on this machine, or its text, as a deployment for the managers."""
+"""Loads a local compose file, or its text, into a deployment for the managers."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ _caller_locks = KeyedLocks()
 
 
 async def load_compose_text(engine: Engine, stack: str, text: str) -> Deployment:
-    """What a file with this text, and none beside it, describes. Raises InvalidArgument with all that is wrong."""
+    """Load a compose file from its text, with no other files available. Raises InvalidArgument listing all errors."""
     async with engine.builder.workspace() as folder:
         (folder / COMPOSE_FILE_NAME).write_text(text, encoding="utf-8")
         return await load_compose_file(folder, COMPOSE_FILE_NAME, stack)
 
 
 async def load_compose_file(folder: Path, path: str, stack: str) -> Deployment:
-    """The project in the file at `path` below the folder, of which alone it can name others. Raises InvalidArgument.
+    """Load the compose file at `path` under `folder`. It can refer only to files in that directory. Raises InvalidArgument.
 
-    It takes a process with its memory: whoever asks for many waits for one after the other.
+    Each load needs a child process and its memory, so each caller's loads run one at a time.
     """
     async with _caller_locks[caller.current().name or stack]:
         return await _load_in_child(folder, path, stack)
@@ -60,7 +60,7 @@ async def _load_in_child(folder: Path, path: str, stack: str) -> Deployment:
         if process.returncode is None:
             process.kill()
             await process.wait()
-    if (process.returncode or 0) < 0:  # msgspec does not outlive that its memory ends
+    if (process.returncode or 0) < 0:  # msgspec crashes when it runs out of memory
         raise InvalidArgument(
             f"reading {path} failed, probably because it takes more than {MAX_COMPOSE_READER_MEMORY >> 20} MiB of memory"
         )

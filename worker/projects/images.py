@@ -1,4 +1,4 @@
-"""What the images of a stack mean now: asked at their registries by the daemon to which the deploy comes, whoever deploys."""
+"""Resolves a stack's image tags to digests. The daemon that receives a deployment queries the registries, whichever client sent it."""
 
 from __future__ import annotations
 
@@ -24,19 +24,22 @@ from worker.distribution.credentials import (
 )
 from worker.node.node import Engine
 
-_MAX_CONCURRENT_LOOKUPS = 8  # registries' answers that are waited for
+_MAX_CONCURRENT_LOOKUPS = 8
 
 
 async def pin_deployment_images(
     engine: Engine, deployment: Deployment, headers: Mapping[str, str], cluster: Mapping[str, str]
 ) -> Deployment:
-    """With digests and accounts for the services of which the deployment does not say them itself. `headers`: with accounts, as builds
-    bring them. `cluster`: headers by registry of accounts that the cluster keeps, which services need not keep, too. A digest that no
-    registry tells is left out: the managers go on with what the name meant before."""
+    """Add image digests and registry credentials for the services that lack them.
+
+    `headers` carries the client's credentials, in the format that builds use. `cluster` maps registries to the auth headers of
+    credentials stored in the cluster, which are not copied into services. A digest that cannot be resolved is omitted, and the
+    managers keep the previous one.
+    """
     turns, wanted = asyncio.Semaphore(_MAX_CONCURRENT_LOOKUPS), dict[str, tuple[Reference, Credentials]]()
     for name, service in deployment.project.get("services", {}).items():
         if not deployment.only or name in deployment.only:
-            with suppress(InvalidArgument):  # the managers say what is wrong with the name
+            with suppress(InvalidArgument):  # the managers report invalid references
                 image = parse_reference(str(service.get("image") or ""))
                 given = {AUTH_HEADER: deployment.accounts.get(name, ""), CONFIG_HEADER: headers.get(CONFIG_HEADER, "")}
                 wanted[name] = image, credentials_from_headers(given, image.domain)

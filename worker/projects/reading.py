@@ -1,7 +1,7 @@
-"""The child process that reads a compose file for the daemon: `python -m worker.projects.reading '{"parent": pid, "folder": …}'`.
+"""Parses a compose file in a child process: `python -m worker.projects.reading '{"parent": pid, "folder": …}'`.
 
-Whoever writes the file names others here, by paths and links. So the process sees the file's folder alone, as a user who owns nothing.
-One answer goes to standard output, as worker/images/child.py has it.
+The file is untrusted and can refer to other files by path or symlink, so the process is chrooted to the project directory and
+runs as an unprivileged user. It writes one result to stdout, in the format of worker/images/child.py.
 """
 
 from __future__ import annotations
@@ -35,6 +35,7 @@ from common.model import Deployment
 from worker.runtime.syscalls import die_with_parent
 
 _UNPRIVILEGED_ID = 65534
+# imported lazily elsewhere, so load them before the chroot
 _PRELOADED_MODULES = (
     csv,
     difflib,
@@ -42,12 +43,12 @@ _PRELOADED_MODULES = (
     yaml,
     common.masking,
     textfiles,
-)  # what functions import once they need it
+)
 _PRELOADED_ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be", "idna", "punycode")
 
 
 def read_project(path: str, stack: str) -> Deployment:
-    """What `shoal up` would send, without its images' digests. Raises InvalidArgument with each fault's place in the file."""
+    """Return the deployment that `shoal up` would send, without image digests. Raises InvalidArgument with each error's location."""
     beside = os.path.join(os.path.dirname(path), ".env")
     env = read_dotenv(beside, {}) if os.path.isfile(beside) else {}
     compose = load_compose([path], {**env, "COMPOSE_PROJECT_NAME": stack}, as_project=True)
@@ -73,13 +74,13 @@ def read_project(path: str, stack: str) -> Deployment:
 
 
 def _raise_errors(faults: Sequence[ComposeError], compose: Compose) -> None:
-    """Raises InvalidArgument where there are any."""
+    """Raise InvalidArgument if there are any errors."""
     if faults:
         raise InvalidArgument("\n".join(map(compose.format_error, faults)))
 
 
 def _local_only_errors(name: str, compose: Compose) -> Iterator[ComposeError]:
-    """What only a machine with the files can do."""
+    """Yield errors for settings that need the project's files on the node: builds and relative bind mounts."""
     if compose["services"][name].get("build"):
         yield ComposeError(
             f"services.{name}.build",
@@ -97,8 +98,10 @@ def _without_key(service: dict[str, Any], key: str) -> dict[str, Any]:
 
 
 def _confine(folder: str) -> None:
-    """From here on there is nothing but the folder. No module may be loaded any more, Python's or the C library's: it would be
-    the repository's."""
+    """Chroot into `folder` and drop privileges.
+
+    No Python or C library module may be loaded afterward, because it would come from the untrusted directory.
+    """
     for name in _PRELOADED_ENCODINGS:
         codecs.lookup(name)
     sys.modules["pwd"] = None  # type: ignore[assignment]  # by which "~name" is looked up
@@ -118,10 +121,10 @@ def main() -> int:
     job = json.loads(sys.argv[1])
     die_with_parent(signal.SIGKILL)
     if os.getppid() != job["parent"]:
-        return 1  # the daemon died before the line above took hold
+        return 1  # the daemon died before the death signal was set
     resource.setrlimit(resource.RLIMIT_AS, (job["memory"], job["memory"]))
     _confine(job["folder"])
-    die_with_parent(signal.SIGKILL)  # another user's process has to ask anew
+    die_with_parent(signal.SIGKILL)  # changing the user clears the death signal
     try:
         answer = b'{"ok":' + msgspec.json.encode(read_project(job["path"].lstrip("/"), job["stack"])) + b"}"
     except InvalidArgument as error:

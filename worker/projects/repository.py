@@ -1,4 +1,4 @@
-"""From a branch of a git repository to the project that its compose file describes."""
+"""Fetches a branch of a git repository and loads the project that its compose file describes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from worker.projects.images import pin_deployment_images
 
 
 async def fetch_deployment(engine: Engine, wanted: FetchProjectRequest) -> FetchProjectResponse:
-    """Raises InvalidArgument, Unsupported."""
+    """Fetch the project and pin its images. Raises InvalidArgument, Unsupported."""
     async with engine.builder.workspace() as folder:
         found = await fetch_project(wanted, folder)
     if found.deployment is None:
@@ -35,7 +35,7 @@ async def fetch_deployment(engine: Engine, wanted: FetchProjectRequest) -> Fetch
 
 
 async def fetch_project(wanted: FetchProjectRequest, folder: Path) -> FetchProjectResponse:
-    """The same without the images' digests. `folder` is an empty one."""
+    """Fetch the project into the empty `folder`, without pinning images. The result has no deployment if the commit is unchanged."""
     follow = wanted.follow
     source = GitSource(follow.url, f"refs/heads/{follow.branch}" if follow.branch else "", submodules=False)
     hosts = folder / "hosts"
@@ -44,7 +44,7 @@ async def fetch_project(wanted: FetchProjectRequest, folder: Path) -> FetchProje
         if (commit := await resolve_remote_commit(source, folder, environment)) == wanted.known:
             return FetchProjectResponse(commit=commit, hosts=hosts.read_text())
         place = await fetch_repository(source, folder, environment)
-    commit = (place / ".git" / "HEAD").read_text().strip()  # there may be a newer one by now
+    commit = (place / ".git" / "HEAD").read_text().strip()  # the branch may have advanced since the check
     return FetchProjectResponse(
         commit=commit, deployment=await load_compose_file(place, follow.path, wanted.stack), hosts=hosts.read_text()
     )
@@ -52,7 +52,7 @@ async def fetch_project(wanted: FetchProjectRequest, folder: Path) -> FetchProje
 
 @contextmanager
 def _git_environment(source: GitSource, key: bytes, hosts: Path) -> Iterator[Mapping[str, str]]:
-    """The environment in which git may fetch the source. An SSH key is a file in memory, without a name."""
+    """Yield the environment in which git can authenticate to the source. An SSH key is kept in a memfd, never on disk."""
     if not uses_ssh(source):
         yield isolated_git_environment() | (auth_token_env(source, key) if key else {})
         return

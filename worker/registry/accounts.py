@@ -1,5 +1,6 @@
-"""Who may use the registry beyond loopback, by HTTP Basic authentication over TLS: accounts of a file as `htpasswd -B` writes it, and the
-cluster's users."""
+"""Authenticates registry clients on non-loopback addresses with HTTP Basic over TLS, against an `htpasswd -B` file or the
+cluster's users.
+"""
 
 from __future__ import annotations
 
@@ -27,29 +28,25 @@ from worker.membership.users import AuthenticatedUser, UserAuthenticator
 from worker.registry.refusals import RegistryError
 
 CALLER_KEY: web.RequestKey[Caller] = web.RequestKey("asker", Caller)
-_AUTH_CACHE_TTL = (
-    300.0  # seconds for which a password that was right is not computed again: that takes its time by design
-)
-_CRYPT_DATA_SIZE = 1 << 15  # bytes of libcrypt's struct crypt_data
-_UNKNOWN_USER_HASH = (
-    "$2y$05$abcdefghijklmnopqrstuuJ1qOv1m7c1v0rJm8mVYtGm0wR0m0m0m"  # computed where there is no such account
-)
+_AUTH_CACHE_TTL = 300.0  # seconds; avoids repeating the deliberately slow hash
+_CRYPT_DATA_SIZE = 1 << 15  # size of libcrypt's struct crypt_data
+_UNKNOWN_USER_HASH = "$2y$05$abcdefghijklmnopqrstuuJ1qOv1m7c1v0rJm8mVYtGm0wR0m0m0m"  # equalizes timing
 
 
 class RegistryAuthenticator:
-    """The file is read again when it changes; "" for none."""
+    """Authenticates requests. The htpasswd `file` ("" for none) is reloaded when it changes."""
 
     def __init__(self, file: str, users: UserAuthenticator | None = None) -> None:
         self._file = Path(file) if file else None
         self._users = users
         self._loaded_mtime = 0.0
         self._hashes: dict[str, str] = {}
-        self._auth_cache: dict[bytes, float] = {}  # digest of an account's header → until when it is taken
+        self._auth_cache: dict[bytes, float] = {}  # hash of a valid header → expiry time
         self._salt = os.urandom(16)
 
     @web.middleware
     async def authenticate(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
-        """Raises Refused for who has no account, Unavailable."""
+        """Authenticate the request. Raises RegistryError for invalid credentials, and Unavailable."""
         given = request.headers.get("Authorization", "")
         name, password = _parse_basic_auth(given) or ("", "")
         if self._users is not None and is_token(password):
@@ -118,9 +115,9 @@ def _parse_basic_auth(header: str) -> tuple[str, str] | None:
 
 
 def crypt(password: str, kept: str) -> str:
-    """crypt(3) with the salt and the method of a kept hash; what equals no hash where that is none. Blocks for a while."""
+    """Hash a password with crypt(3), using the method and salt of the stored hash `kept`. Return "*" if that is invalid. Blocking."""
     if not kept.startswith("$"):
-        return "*"  # the oldest method takes any text for a salt
+        return "*"  # DES crypt would accept any text as a salt
     scratch = ctypes.create_string_buffer(_CRYPT_DATA_SIZE)
     found = _libcrypt().crypt_r(password.encode(), kept.encode(), scratch)
     return found.decode() if found and not found.startswith(b"*") else "*"
@@ -135,7 +132,7 @@ def _libcrypt() -> ctypes.CDLL:
 
 
 async def authenticate_user(users: UserAuthenticator, name: str, token: str) -> AuthenticatedUser:
-    """Raises Unauthorized, Unavailable."""
+    """Authenticate a cluster user by name and token. Raises Unauthorized and Unavailable."""
     shown = await users.authenticate_token(token)
     if shown.user.name != name:
         raise Unauthorized(f"this token is not that of user {name}")
@@ -143,7 +140,10 @@ async def authenticate_user(users: UserAuthenticator, name: str, token: str) -> 
 
 
 def check_repository_access(asker: Caller, request: web.Request) -> None:
-    """Raises Refused. Whose a repository is that two stacks could call theirs, managers say (manager/state/seen.py)."""
+    """Raise RegistryError unless the caller's role permits the request.
+
+    If a repository's name matches two stacks, the managers determine its owner (manager/state/seen.py).
+    """
     repository = request.match_info.get("name", "")
     if asker.role == ADMIN or (asker.role == VIEW and request.method in ("GET", "HEAD")):
         return

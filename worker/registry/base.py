@@ -1,4 +1,4 @@
-"""What the registry needs of others: the managers' answers, and blobs that only other nodes have."""
+"""Defines the registry's interfaces to the managers and to the blobs on other nodes."""
 
 from __future__ import annotations
 
@@ -19,28 +19,28 @@ class RegistryManagerClient(Protocol):
     def node_id(self) -> str: ...
 
     async def call(self, path: str, body: msgspec.Struct) -> bytes:
-        """The answer of any manager, as JSON. Raises what it raised, and Unavailable."""
+        """Send a request to any manager and return its JSON response. Raises the manager's error, or Unavailable."""
 
 
 class PeerBlobs(Protocol):
-    """Other nodes' blobs: worker/sharing."""
+    """Provides access to the blobs on other nodes. Implemented in worker/sharing."""
 
     async def ensure_blob(
         self, hold: PinSet, want: BlobRequest, size: int | None = None, upstream: Upstream | None = None
     ) -> Path:
-        """Have the blob in the content store, verified and durable, pinned by `hold`, from nodes that have it or from `upstream`.
+        """Fetch a blob from peers or `upstream` into the store, verified, synced and pinned in `hold`.
 
-        Raises NotFound where none can give it.
+        Raises NotFound if no source has it.
         """
 
     def open(self, source: BlobSourceReply, digest: str, offset: int) -> AbstractAsyncContextManager[BlobStream]:
-        """The blob from `offset` on, from one node."""
+        """Stream a blob from one node, starting at `offset`."""
 
     async def wait_for_download(self, digest: str) -> None:
-        """Return once nobody on this node fetches the blob."""
+        """Wait until no download of the blob is running on this node."""
 
     def active_download(self, digest: str) -> PartialBlob | None:
-        """The blob as it comes in now, if it does: to be followed."""
+        """Return the blob's running download, which can be read as it grows, or None."""
 
     def announce_blobs(self) -> None:
-        """What this node has is more than it was."""
+        """Report that this node has new blobs."""

@@ -1,4 +1,4 @@
-"""Endpoints of blobs: pulling and deleting them. Pushing them is pushing.py's."""
+"""Serves the endpoints that pull and delete blobs. Uploads are in worker/registry/pushing.py."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from worker.registry.directory import RegistryMetadata
 from worker.registry.refusals import RegistryError, missing_content_error
 from worker.registry.sending import send_download, send_file
 
-_STREAMING_THRESHOLD = 1 << 20  # bytes of a blob that is sent only when all of it is here
+_STREAMING_THRESHOLD = 1 << 20  # bytes; smaller blobs are fetched fully before sending
 
 
 class BlobEndpoints:
@@ -26,7 +26,7 @@ class BlobEndpoints:
         return [web.get(path, self.get), web.delete(path, self.remove)]
 
     async def get(self, request: web.Request) -> web.StreamResponse:
-        """HEAD too."""
+        """Serve GET and HEAD."""
         repository, digest = _repository_and_digest(request)
         blob = await self._find(repository, digest)
         headers = {"Content-Type": "application/octet-stream", "Docker-Content-Digest": digest}

@@ -1,7 +1,8 @@
-"""Other registries' images through the own one: localhost:5000/NAME/… is fetched from the registry NAME once, kept by the cluster, and
-served on when that registry is away.
+"""Implements a pull-through cache for other registries.
 
-A tag's meaning is asked for again after a while, by HEAD, which costs no pull from a quota; what a digest names never changes.
+localhost:5000/NAME/… is fetched once from the registry NAME, stored by the cluster and served even while that registry is
+unreachable. Tags are revalidated periodically with HEAD, which does not count toward pull quotas. Digests are immutable and are
+never revalidated.
 """
 
 from __future__ import annotations
@@ -31,14 +32,14 @@ from worker.registry.directory import RegistryMetadata
 from worker.sharing.body import BatchedBodyReader
 from worker.sharing.part import BlobStream
 
-TAG_TTL = 60.0  # seconds for which a tag is not asked for again
+TAG_TTL = 60.0  # seconds before a tag is revalidated
 UNREACHABLE_ERRORS = (Unavailable, *NETWORK_ERRORS)
 
 log = structlog.get_logger()
 
 
 class CachedRegistry(NamedTuple):
-    """A registry that is cached. Without `endpoint` it is where its name says."""
+    """Describes a cached registry. If `endpoint` is None, it is derived from `name`."""
 
     name: str
     endpoint: RegistryEndpoint | None = None
@@ -46,7 +47,7 @@ class CachedRegistry(NamedTuple):
 
     @classmethod
     def parse(cls, text: str, insecure: Sequence[str]) -> CachedRegistry:
-        """NAME, or NAME=URL, with an account in the URL where one is needed."""
+        """Parse NAME or NAME=URL. The URL may contain credentials."""
         name, _, url = text.partition("=")
         if not url:
             return cls(name)
@@ -58,7 +59,7 @@ class CachedRegistry(NamedTuple):
 
 
 class CachedRepository(NamedTuple):
-    """A repository of the own registry, and the one that it stands for."""
+    """Maps a repository of the cluster registry to the upstream repository that it caches."""
 
     repository: str
     upstream: CachedRegistry
@@ -66,7 +67,7 @@ class CachedRepository(NamedTuple):
 
 
 class PullThroughCache:
-    """`run()` keeps what was fetched, until cancelled."""
+    """Fetches content from the cached registries. `run()` registers fetched blobs with the cluster until canceled."""
 
     def __init__(self, settings: Settings, directory: RegistryMetadata, content: RegistryContent) -> None:
         self._settings = settings
@@ -80,7 +81,7 @@ class PullThroughCache:
         self._fetched_queue: asyncio.Queue[tuple[str, str]] = asyncio.Queue()
 
     def find(self, repository: str) -> CachedRepository | None:
-        """None for a repository of the cluster's own."""
+        """Return the cache mapping for a repository, or None for a regular repository."""
         first, slash, path = repository.partition("/")
         upstream = self._upstreams.get(first) if slash else None
         if upstream is None:
@@ -92,7 +93,7 @@ class PullThroughCache:
     # -- manifests
 
     async def get_manifest(self, cached: CachedRepository, reference: str, known: Manifest | None) -> Manifest | None:
-        """What the upstream has, or had when it was last asked; None where it has nothing. Raises Unavailable."""
+        """Return the upstream's manifest, the cached one if the upstream is unreachable, or None if it has none. Raises Unavailable."""
         if known is not None and (names.is_digest(reference) or _age(known) < TAG_TTL):
             return known
         async with self._locks[f"{cached.repository} {reference}"]:
@@ -149,11 +150,11 @@ class PullThroughCache:
     # -- blobs
 
     def blob_upstream(self, cached: CachedRepository) -> CacheUpstream:
-        """Where one blob of the repository comes from."""
+        """Return a source for one blob of the repository."""
         return CacheUpstream(self, cached, self._content.replica_upstream())
 
     def record_fetched(self, cached: CachedRepository, digest: str) -> None:
-        """The upstream gave all of it: it is to stay."""
+        """Queue a fully fetched blob to be stored permanently."""
         self._fetched_queue.put_nowait((cached.repository, digest))
 
     async def run(self) -> None:
@@ -180,7 +181,7 @@ class PullThroughCache:
 
     @asynccontextmanager
     async def stream_blob(self, cached: CachedRepository, digest: str, offset: int) -> AsyncIterator[BlobStream]:
-        """A blob of the upstream from `offset` on."""
+        """Stream a blob from the upstream registry, starting at `offset`."""
         headers = {"Range": f"bytes={offset}-"} if offset else {}
         async with (
             self._open_upstream(cached) as repository,
@@ -191,7 +192,7 @@ class PullThroughCache:
 
 
 class CacheUpstream:
-    """An Upstream (worker/sharing/supply.py) of one blob: nodes that keep it, else the registry that is cached."""
+    """Implements `Upstream` for one blob: it tries the nodes that hold a replica, then the cached registry."""
 
     def __init__(self, caches: PullThroughCache, cached: CachedRepository, holders: ReplicaUpstream) -> None:
         self._caches = caches
@@ -222,5 +223,5 @@ class CacheUpstream:
 
 
 def _age(known: Manifest) -> float:
-    """Seconds since it was last put."""
+    """Return the seconds since the manifest was last stored."""
     return (datetime.now(UTC) - known.at).total_seconds() if known.at else TAG_TTL

@@ -1,5 +1,7 @@
-"""Bytes of the registry on this node, by their sha256: in the content store, durable before anybody is told, and fetched where other
-nodes have them."""
+"""Stores the registry's blobs on this node by SHA-256 digest, and fetches missing ones from other nodes.
+
+A blob is synced to disk before it is announced.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +18,9 @@ from worker.registry.holdings import RetainedBlobs
 from worker.sharing.part import SEND_CHUNK_SIZE, BlobStream, PartialBlob
 from worker.sharing.supply import BlobRequest, Upstream
 
-MAX_RETRY_ROUNDS = 4  # in which each node that keeps a blob is tried once
-RETRY_DELAY = 0.3  # seconds between them
-DOWNLOAD_POLL_INTERVAL = 0.01  # seconds between looks whether a blob has begun to come
+MAX_RETRY_ROUNDS = 4  # each round tries every holder once
+RETRY_DELAY = 0.3  # seconds between rounds
+DOWNLOAD_POLL_INTERVAL = 0.01  # seconds between checks for the start of a download
 
 
 class RegistryContent:
@@ -34,7 +36,7 @@ class RegistryContent:
         return digest in self._components.blobs
 
     async def adopt(self, file: Path, digest: str) -> None:
-        """Take in a file whose content was verified. Raises NoSpace."""
+        """Move an already verified file into the store. Raises NoSpace."""
         await asyncio.to_thread(self._retained.add, digest)
         if digest not in self:
             with self._components.pins.pin_scope() as hold:
@@ -42,14 +44,14 @@ class RegistryContent:
         self.peers.announce_blobs()
 
     async def put(self, digest: str, data: bytes) -> None:
-        """A manifest's bytes, which are those that the digest names. Raises NoSpace."""
+        """Store a manifest whose `data` matches `digest`. Raises NoSpace."""
         await asyncio.to_thread(self._retained.add, digest)
         with self._components.pins.pin_scope() as hold:
             await self._components.blobs.put(hold, data)
         self.peers.announce_blobs()
 
     async def read(self, digest: str, size: int, upstream: Upstream | None = None) -> bytes:
-        """All of a manifest. Raises Unavailable where nobody who has it can be reached."""
+        """Return a whole manifest. Raises Unavailable if no node that has it is reachable."""
         async with self.local_file(digest, size, upstream) as path:
             return await asyncio.to_thread(path.read_bytes)
 
@@ -57,7 +59,7 @@ class RegistryContent:
     async def stream_download(
         self, digest: str, size: int, upstream: Upstream | None = None
     ) -> AsyncIterator[DownloadReader]:
-        """The blob while it is fetched. Leaving the context before its end gives that up."""
+        """Start fetching a blob and yield a reader for it. Exiting early cancels the download."""
         fetching = asyncio.ensure_future(self._fetch(digest, size, upstream))
         try:
             yield DownloadReader(digest, self.peers, fetching)
@@ -71,7 +73,7 @@ class RegistryContent:
 
     @asynccontextmanager
     async def local_file(self, digest: str, size: int, upstream: Upstream | None = None) -> AsyncIterator[Path]:
-        """The blob's file, which stays while the context is open. Raises Unavailable."""
+        """Yield the blob's local file, fetching it if necessary and pinning it during the block. Raises Unavailable."""
         with self._components.pins.pin_scope() as hold:
             hold.add(digest)
             if digest not in self:
@@ -87,18 +89,21 @@ class RegistryContent:
             yield self._components.blobs.path(digest)
 
     def replica_upstream(self) -> ReplicaUpstream:
-        """Whoever keeps some blob, as its upstream."""
+        """Return an upstream that reads from the nodes holding a blob's replicas."""
         return ReplicaUpstream(self._directory, self.peers)
 
     async def retain(self, digest: str, size: int) -> None:
-        """Have it here, and go on having it. Raises Unavailable."""
+        """Fetch the blob and protect it from garbage collection. Raises Unavailable."""
         async with self.local_file(digest, size):
             await asyncio.to_thread(self._retained.add, digest)
 
 
 class ReplicaUpstream:
-    """Nodes that keep a blob of the registry, as its Upstream (worker/sharing/supply.py) of last resort: the managers have them in the
-    store, which forgets nothing, while who holds what by chance (worker/sharing) is known from memory only."""
+    """Implements `Upstream` by reading from the nodes that hold a replica of a registry blob.
+
+    This is the last resort. Replica locations are durable in the managers' store, whereas the shared cache's (worker/sharing) are
+    only in memory.
+    """
 
     def __init__(self, directory: RegistryMetadata, peers: PeerBlobs) -> None:
         self._directory = directory
@@ -131,9 +136,9 @@ class ReplicaUpstream:
 
 
 class DownloadReader:
-    """A blob that is fetched for a client who gets it while it comes in. It is verified at its end: the last piece waits for that.
+    """Streams a blob to a client while it downloads. The final chunk is withheld until the digest has been verified.
 
-    `fetching` ends when the blob is in the content store.
+    `fetching` completes when the blob is in the store.
     """
 
     def __init__(self, digest: str, peers: PeerBlobs, fetching: asyncio.Future[Path]) -> None:
@@ -142,7 +147,7 @@ class DownloadReader:
         self._download = fetching
 
     async def read_range(self, wanted: range) -> AsyncGenerator[bytes, None]:
-        """Raises what the fetching raises, and Unavailable where what came has turned out to be wrong."""
+        """Yield the byte range `wanted`. Raises the download's error, or Unavailable if the received data was corrupt."""
         position, kept = wanted.start, b""
         part = await self._wait_for_partial_blob()
         if part is not None:
@@ -167,7 +172,7 @@ class DownloadReader:
                 yield data
 
     async def _wait_for_partial_blob(self) -> PartialBlob | None:
-        """None where it is here already."""
+        """Wait for the download to start and return it, or return None if it has already finished."""
         while not self._download.done():
             if (part := self._peers.active_download(self._digest)) is not None:
                 return part

@@ -1,4 +1,4 @@
-"""The registry's questions to the managers, each a call with its answer's type. Nothing is kept: what one node changed, all see."""
+"""Reads and writes the registry's metadata on the managers. Nothing is cached, so every node sees changes immediately."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ T = TypeVar("T")
 
 
 class RegistryMetadata:
-    """Every method raises Unavailable where no manager can be asked."""
+    """Wraps each manager call with its response type. Every method raises Unavailable if no manager is reachable."""
 
     def __init__(self, managers: RegistryManagerClient) -> None:
         self._managers = managers
@@ -43,7 +43,7 @@ class RegistryMetadata:
         return await self._call(registry.FIND_BLOB, asked, FoundBlob)
 
     async def put_manifest(self, given: PutManifest) -> Sequence[str]:
-        """Digests that it names and its repository lacks; with any of them nothing was put."""
+        """Store a manifest. If it references digests that its repository lacks, store nothing and return them."""
         return (await self._call(registry.PUT_MANIFEST, given, MissingDigests)).digests
 
     async def put_blob(self, repository: str, blob: Blob) -> None:
@@ -59,14 +59,14 @@ class RegistryMetadata:
         return await self._call(registry.DELETE, given, DeleteResult)
 
     async def list_names(self, page: registry.ListRequest) -> NameList:
-        """Tags of the page's repository, or repositories."""
+        """Return a page of the repository's tags, or of repositories if the page names none."""
         return await self._call(registry.TAGS if page.repository else registry.REPOSITORIES, page, NameList)
 
     async def find_referrers(self, asked: registry.FindReferrers) -> Referrers:
         return await self._call(registry.REFERRERS, asked, Referrers)
 
     async def under_replicated(self, digests: Sequence[str]) -> Sequence[str]:
-        """Those that are not on as many nodes yet as they should and could be."""
+        """Return the digests that have fewer replicas than the cluster should and can provide."""
         return (
             await self._call(
                 registry.CHECK_REPLICATION, registry.CheckReplication(digests=[*digests]), registry.ReplicationStatus
@@ -79,7 +79,7 @@ class RegistryMetadata:
         )
 
     async def find_sources(self, digest: str) -> Sequence[BlobSourceReply]:
-        """Nodes that keep these bytes and are there."""
+        """Return the reachable nodes that hold this blob."""
         asked = registry.FindSources(node_id=self.node_id, digest=digest)
         return (await self._call(registry.FIND_SOURCES, asked, registry.Sources)).sources
 

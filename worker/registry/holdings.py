@@ -1,6 +1,6 @@
-"""Which blobs of the content store this node keeps for the registry: a durable note each, which the garbage collection asks.
+"""Records which blobs this node retains for the registry, with one marker file each. The garbage collector keeps these blobs.
 
-A note is there before its blob is, and before anybody is told of it.
+A marker is durable before its blob is announced, and for a pushed blob, before the blob is stored.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from worker.images.layout import translate_disk_full
 class RetainedBlobs:
     def __init__(self, root: Path) -> None:
         self._marker_dir = root / "registry" / "held"
-        self._marker_times: dict[str, float] | None = None  # digest → Unix time of its note
+        self._marker_times: dict[str, float] | None = None  # digest → marker mtime
 
     def __contains__(self, digest: str) -> bool:
         return digest in self._markers()
@@ -28,11 +28,11 @@ class RetainedBlobs:
         return [*self._markers()]
 
     def age(self, digest: str) -> float:
-        """Seconds since its note was last written."""
+        """Return the seconds since the marker was last written."""
         return time.time() - self._markers().get(digest, 0.0)
 
     def add(self, digest: str) -> None:
-        """Blocks. Durable when this returns."""
+        """Durably create or refresh the marker. Blocking."""
         with translate_disk_full("the registry"):
             file = self._marker_path(digest)
             new = digest not in self._markers()
@@ -42,7 +42,7 @@ class RetainedBlobs:
         self._markers()[digest] = time.time()
 
     def remove(self, digest: str) -> None:
-        """Idempotent. Blocks."""
+        """Remove the marker. Idempotent and blocking."""
         self._markers().pop(digest, None)
         self._marker_path(digest).unlink(missing_ok=True)
 

@@ -1,4 +1,4 @@
-"""Keeps on this node what the managers want it to keep of the registry: fetches it, tells them, and lets go of the rest."""
+"""Stores the registry blobs that the managers assign to this node, reports them, and releases unassigned ones."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from worker.registry.directory import RegistryMetadata
 from worker.registry.holdings import RetainedBlobs
 
 MAX_CONCURRENT_FETCHES = 4
-RETRY_BACKOFF = (0.25, 30.0)  # seconds: first and longest pause after a failure
-GRACE_PERIOD = 600.0  # seconds in which what was taken in is to become wanted
+RETRY_BACKOFF = (0.25, 30.0)  # initial and maximum delay in seconds
+GRACE_PERIOD = 600.0  # seconds that a new blob is kept without being assigned
 RESYNC_INTERVAL = 60.0
 
 log = structlog.get_logger()
@@ -32,10 +32,10 @@ class BlobReplicator:
         self._content = content
         self._retained = holdings
         self._components = parts
-        self._desired: Mapping[str, BlobAssignment] | None = None  # None until a manager has said
+        self._desired: Mapping[str, BlobAssignment] | None = None  # None until a manager sends assignments
         self._changed = asyncio.Event()
         self._in_progress: set[str] = set()
-        self._confirmed: set[str] = set()  # what was looked for and found a while ago
+        self._confirmed: set[str] = set()  # recently confirmed to be on disk
         self._slots = asyncio.Semaphore(MAX_CONCURRENT_FETCHES)
         self.grace_period = GRACE_PERIOD
 
@@ -45,7 +45,7 @@ class BlobReplicator:
             self._changed.set()
 
     async def run(self) -> None:
-        """For ever."""
+        """Reconcile the retained blobs with the assignments until canceled."""
         async with asyncio.TaskGroup() as group:
             while True:
                 self._changed.clear()
@@ -64,7 +64,7 @@ class BlobReplicator:
         return digest in self._confirmed
 
     async def _replicate(self, digest: str) -> None:
-        """Have it here, and the managers know, however often that takes; or until it is not wanted any more."""
+        """Fetch a blob and report it to the managers, retrying until that succeeds or it is no longer assigned."""
         backoff = Backoff(*RETRY_BACKOFF)
         try:
             while (hold := (self._desired or {}).get(digest)) is not None:
@@ -82,7 +82,7 @@ class BlobReplicator:
             self._in_progress.discard(digest)
 
     async def _release_unassigned(self) -> None:
-        """What no manager wants here any more, and nobody has put in just now."""
+        """Release blobs that are unassigned and past their grace period."""
         wanted = self._desired
         if wanted is None:
             return

@@ -1,4 +1,4 @@
-"""Endpoints that list: tags, repositories, and the manifests that are about another one (referrers)."""
+"""Serves the endpoints that list tags, repositories and referrers."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class ListingEndpoints:
         return _paginated_response(request, {"name": repository, "tags": found.names}, found)
 
     async def referrers(self, request: web.Request) -> web.Response:
-        """Never 404: clients would take that for a registry that knows no referrers."""
+        """List a manifest's referrers. Never responds with 404, which clients take to mean that the API is unsupported."""
         repository = names.validate_repository(request.match_info["name"])
         subject, kind = names.validate_digest(request.match_info["digest"]), request.query.get("artifactType", "")
         found = await self._directory.find_referrers(

@@ -1,4 +1,4 @@
-"""What a manifest is and names, from its bytes: images and indexes, OCI's and Docker's. Pure."""
+"""Parses and validates OCI and Docker manifests and indexes. Performs no I/O."""
 
 from __future__ import annotations
 
@@ -13,13 +13,14 @@ from worker.images.config import without_nulls
 from worker.registry.names import is_digest
 from worker.registry.refusals import RegistryError
 
+# no specific manifest type
 _GENERIC_CONTENT_TYPES = (
     "",
     OCTET_STREAM,
     "application/json",
     "text/plain",
-)  # what clients send that do not say what it is
-_FOREIGN_LAYER_MARKERS = (".foreign.", ".nondistributable.")  # layers that are not to be pushed
+)
+_FOREIGN_LAYER_MARKERS = (".foreign.", ".nondistributable.")  # layers that are not pushed
 
 
 class Descriptor(msgspec.Struct, frozen=True, rename="camel", kw_only=True):
@@ -41,7 +42,7 @@ class _Document(msgspec.Struct, frozen=True, rename="camel", kw_only=True):
 
 
 class ManifestInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """`subject` is a digest or empty; `artifact_type` as a list of referrers tells it."""
+    """Holds a manifest's type and references. `subject` is a digest or empty; `artifact_type` is the value for the referrers API."""
 
     media_type: str
     artifact_type: str = ""
@@ -52,7 +53,7 @@ class ManifestInfo(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_manifest_info(data: bytes, content_type: str) -> ManifestInfo:
-    """`content_type` is what the client said that it is. Raises Refused where it is no manifest of a known kind."""
+    """Parse a manifest that was sent with `content_type`. Raises RegistryError if it is invalid or of an unknown type."""
     try:
         document = msgspec.convert(without_nulls(msgspec.json.decode(data)), _Document)
     except msgspec.MsgspecError as error:

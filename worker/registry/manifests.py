@@ -1,4 +1,4 @@
-"""Endpoints of manifests: pulling them by tag or digest, pushing and deleting them."""
+"""Serves the endpoints that pull, push and delete manifests."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from worker.registry.directory import RegistryMetadata
 from worker.registry.refusals import RegistryError, missing_content_error
 from worker.registry.sending import is_not_modified
 
-REPLICATION_TIMEOUT = 10.0  # seconds that a push waits until its blobs are on other nodes too
+REPLICATION_TIMEOUT = 10.0  # seconds that a push waits for replicas on other nodes
 
 
 class ManifestEndpoints:
@@ -33,7 +33,7 @@ class ManifestEndpoints:
         return [web.get(path, self.get), web.put(path, self.put), web.delete(path, self.remove)]
 
     async def get(self, request: web.Request) -> web.Response:
-        """HEAD too."""
+        """Serve GET and HEAD."""
         repository, reference = _repository_and_reference(request)
         found = await self._directory.find_manifest(repository, reference)
         cached, wanted = self._caches.find(repository), found.manifest
@@ -92,7 +92,7 @@ class ManifestEndpoints:
         return _created_response(repository, digest, named.subject, tags if by_digest else [])
 
     async def _wait_for_replication(self, digests: list[str]) -> None:
-        """Wait, but not for long, until all of it would outlive this node."""
+        """Wait, up to REPLICATION_TIMEOUT, until the blobs would survive the loss of this node."""
         backoff = Backoff(0.02, 0.5, 1.5)
         with suppress(TimeoutError):
             async with asyncio.timeout(REPLICATION_TIMEOUT):
@@ -108,7 +108,7 @@ class ManifestEndpoints:
 
 
 def _requested_tags(request: web.Request) -> list[str]:
-    """Those that a manifest which is pushed by its digest gets. Raises Refused."""
+    """Return the `tag` query parameters of a push by digest. Raises RegistryError."""
     return [*dict.fromkeys(map(names.validate_tag, request.query.getall("tag", [])))]
 
 

@@ -1,4 +1,4 @@
-"""Names of repositories, tags and digests, as the distribution specification has them."""
+"""Validates repository names, tags and digests according to the OCI distribution specification."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _MAX_NAME_LENGTH = 255
 
 
 def validate_repository(text: str) -> str:
-    """Raises Refused where it is no repository's name."""
+    """Return `text` if it is a valid repository name. Raises RegistryError."""
     if not _NAME.fullmatch(text) or len(text) > _MAX_NAME_LENGTH:
         raise RegistryError(
             "NAME_INVALID",
@@ -26,7 +26,7 @@ def validate_repository(text: str) -> str:
 
 
 def requested_repository(request: web.Request) -> str:
-    """The repository that a request is about: in that of the registry `ns`, where containerd asks this one for its images."""
+    """Return the request's repository, prefixed with the `ns` registry that containerd sends when it uses a mirror."""
     name, registry = request.match_info["name"], request.query.get("ns", "")
     return validate_repository(f"{registry}/{name}" if registry else name)
 
@@ -36,12 +36,12 @@ def is_digest(text: str) -> bool:
 
 
 def is_sha256(digest: str) -> bool:
-    """Whether it is of the kind that bytes are kept by."""
+    """Return whether the digest uses SHA-256, which is the key of the blob store."""
     return digest.startswith("sha256:")
 
 
 def validate_digest(text: str) -> str:
-    """Raises Refused where it is none, or one by another algorithm than sha256 and sha512."""
+    """Return `text` if it is a valid sha256 or sha512 digest. Raises RegistryError."""
     if not is_digest(text):
         raise RegistryError(
             "DIGEST_INVALID", f"invalid digest {text!r}: sha256:<64 hex digits> or sha512:<128 hex digits>"
@@ -50,18 +50,18 @@ def validate_digest(text: str) -> str:
 
 
 def validate_reference(text: str) -> str:
-    """A tag or a digest. Raises Refused."""
+    """Return `text` if it is a valid tag or digest. Raises RegistryError."""
     return validate_digest(text) if ":" in text else validate_tag(text)
 
 
 def validate_tag(text: str) -> str:
-    """Raises Refused."""
+    """Return `text` if it is a valid tag. Raises RegistryError."""
     if not _TAG.fullmatch(text):
         raise RegistryError("MANIFEST_INVALID", f"invalid tag {text!r}: at most 128 of the characters a-zA-Z0-9._-")
     return text
 
 
 def digest_with_same_algorithm(other: str, data: bytes) -> str:
-    """The data's digest, by the algorithm of another one."""
+    """Compute the digest of `data` with the same algorithm as the digest `other`."""
     algorithm = other.partition(":")[0]
     return f"{algorithm}:{hashlib.new(algorithm, data).hexdigest()}"

@@ -1,4 +1,4 @@
-"""Endpoints of pushing blobs: in one piece, in several, and from another repository."""
+"""Serves the blob upload endpoints: monolithic uploads, chunked uploads and cross-repository mounts."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class UploadEndpoints:
         self._caches = caches
 
     def routes(self) -> list[web.RouteDef]:
-        """To be added before those of blobs, whose names match these paths too."""
+        """Return the routes. Register them before the blob routes, whose patterns also match these paths."""
         upload = "/v2/{name:.+}/blobs/uploads/{id}"
         return [
             web.post("/v2/{name:.+}/blobs/uploads/", self.start_upload),
@@ -41,7 +41,7 @@ class UploadEndpoints:
         ]
 
     def _writable_repository(self, request: web.Request) -> str:
-        """A repository that images are pushed to: another registry's are not."""
+        """Return the request's repository. Raises RegistryError if it is a pull-through cache."""
         repository = names.validate_repository(request.match_info["name"])
         if self._caches.find(repository) is not None:
             raise RegistryError("DENIED", f"{repository} is a cache of another registry: push to that one")
@@ -107,7 +107,7 @@ class UploadEndpoints:
             raise
 
     async def _commit(self, upload: BlobUpload, digest: str) -> web.Response:
-        """What came is whole, the client says. Another digest ends the upload, too."""
+        """Verify the completed upload and store it as a blob. A digest mismatch also deletes the upload."""
         try:
             if (found := await upload.digest(digest.partition(":")[0])) != digest:
                 raise RegistryError(
@@ -122,7 +122,7 @@ class UploadEndpoints:
 
 
 def _check_range(text: str, request: web.Request, upload: BlobUpload) -> int:
-    """How many bytes are to come. Raises Refused where they do not follow on what is here."""
+    """Return the length of a Content-Range. Raises RegistryError if it does not continue at the upload's current size."""
     match = _CONTENT_RANGE.fullmatch(text)
     if match is None:
         raise RegistryError("BLOB_UPLOAD_INVALID", f"invalid Content-Range {text!r}: it looks like 0-1023")

@@ -1,4 +1,4 @@
-"""What the registry answers when it does not do what it is asked: the distribution specification's codes, in its JSON."""
+"""Formats errors with the codes and JSON structure of the OCI distribution specification."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _CODE_BY_STATUS |= {413: "SIZE_INVALID", 429: "TOOMANYREQUESTS"}
 
 
 class RegistryError(ShoalError):
-    """`code` is one of STATUS, `details` what it is about, one error each."""
+    """A registry request failed. `code` is a key of STATUS_BY_CODE, and each of `details` becomes one error entry."""
 
     def __init__(
         self, code: str, message: str, *details: str, status: int = 0, headers: Mapping[str, str] | None = None
@@ -43,7 +43,7 @@ class RegistryError(ShoalError):
 
 
 def missing_content_error(kind: str, repository: str, name: str, *, known: bool) -> RegistryError:
-    """What a repository lacks, a "blob" or a "manifest"; `known`: the repository is."""
+    """Build the error for a missing "blob" or "manifest". `known` is True if the repository exists."""
     if not known:
         return RegistryError("NAME_UNKNOWN", f"there is no repository {repository}")
     return RegistryError(f"{kind.upper()}_UNKNOWN", f"there is no {kind} {name} in {repository}", name)
@@ -51,7 +51,7 @@ def missing_content_error(kind: str, repository: str, name: str, *, known: bool)
 
 @web.middleware
 async def registry_error_middleware(request: web.Request, handler: http.Handler) -> web.StreamResponse:
-    """Turn refusals into answers. What nobody foresaw, and what comes too late to be said, is common.http's."""
+    """Convert errors to registry responses. Unexpected errors, and those raised after the response has started, propagate."""
     try:
         return await handler(request)
     except (ShoalError, web.HTTPException) as error:
@@ -81,6 +81,6 @@ def _error_response(
     errors = [{"code": code, "message": message, "detail": detail} for detail in details]
     answer = http.json_response({"errors": errors or [{"code": code, "message": message}]}, status)
     answer.headers.update(headers or {})
-    if status >= 500:  # Docker's clients show nothing of such an answer but its reason
+    if status >= 500:  # Docker clients show only the reason phrase of a 5xx
         answer.set_status(status, message.splitlines()[0])
     return answer

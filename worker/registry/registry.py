@@ -1,4 +1,4 @@
-"""The registry of one node, put together: what it serves, what it keeps for the cluster, and what goes on by itself."""
+"""Wires together a node's registry: its endpoints, blob replication and background tasks."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from worker.sharing.supply import Upstream
 
 
 class Registry:
-    """Made before the image store starts, which asks what it keeps. `run()` until cancelled."""
+    """Serves the cluster registry. Create it before the image store starts, so that the first garbage collection keeps its blobs."""
 
     def __init__(
         self, settings: Settings, parts: ImageComponents, managers: RegistryManagerClient, peers: PeerBlobs
@@ -46,7 +46,7 @@ class Registry:
         self._replicator = BlobReplicator(self.metadata, self._content, holdings, parts)
 
     def routes(self) -> list[web.RouteDef]:
-        """The distribution API."""
+        """Return the routes of the distribution API."""
         return [
             *ListingEndpoints(self.metadata, self._content).routes(),
             *UploadEndpoints(self.metadata, self._content, self._uploads, self._caches).routes(),
@@ -55,16 +55,16 @@ class Registry:
         ]
 
     def serves_domain(self, domain: str) -> bool:
-        """Whether that is what this node's users call it."""
+        """Return whether `domain` refers to this registry."""
         return is_local_registry(domain, self._settings.registry)
 
     def upstream(self, repository: str) -> Upstream:
-        """Where a repository's blobs come from that no node is known to have by chance."""
+        """Return the source of a repository's blobs that no node has in its shared cache."""
         cached = self._caches.find(repository)
         return self._caches.blob_upstream(cached) if cached else self._content.replica_upstream()
 
     async def add_local_blob(self, repository: str, digest: str, size: int) -> bool:
-        """A blob that the node's own engine has, and the caller pins, is in the repository from now on."""
+        """Add a blob from the local image store, pinned by the caller, to a repository. Return False for a pull-through cache."""
         if self._caches.find(repository) is not None:
             return False
         await self._content.retain(digest, size)
@@ -75,12 +75,14 @@ class Registry:
         return digest in self._retained or bool(await self.metadata.find_sources(digest))
 
     def set_desired(self, holds: Mapping[str, BlobAssignment]) -> None:
-        """What the managers want this node to keep, all of it."""
+        """Set the complete set of blobs that the managers assign to this node."""
         self._replicator.set_desired(holds)
 
     async def run(self, notes: Iterable[Middleware], users: UserAuthenticator) -> None:
-        """Serve on the addresses of the settings, and keep what is to be kept. `notes` hear of each request; `users` may use it beside
-        the accounts of the settings."""
+        """Serve the configured addresses and run the background tasks until canceled.
+
+        The middlewares `notes` observe every request. The cluster's `users` are accepted in addition to the htpasswd file.
+        """
         async with asyncio.TaskGroup() as group:
             group.create_task(self.run_background_tasks(), name="registry's upkeep")
             group.create_task(serve_registry(self.routes(), self._settings, notes, users), name="registry")

@@ -1,4 +1,4 @@
-"""A file as the answer to GET or HEAD, whole or a range of it (RFC 9110, 14): by sendfile, or in large pieces over TLS."""
+"""Sends a blob or a range of it (RFC 9110, 14) in response to GET or HEAD, with sendfile or, over TLS, in large chunks."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from aiohttp import web
 
 from worker.registry.content import DownloadReader
 
-_TLS_CHUNK_SIZE = 256 << 10  # bytes that are encrypted at a time: small ones cost ten times as much
+_TLS_CHUNK_SIZE = 256 << 10  # bytes; small chunks cost ten times as much to encrypt
 _READ_SIZE = 1 << 20
-_SEND_BUFFER_SIZE = 4 << 20  # bytes on their way to a client, who is on loopback: fewer rounds of the loop
+_SEND_BUFFER_SIZE = 4 << 20  # bytes; large, so loopback clients need fewer loop iterations
 
 
 async def send_file(request: web.Request, path: Path, tag: str, headers: Mapping[str, str]) -> web.StreamResponse:
-    """`tag` names the file's content for ever. Raises FileNotFoundError."""
+    """Send a file. `tag` is its immutable ETag. Raises FileNotFoundError."""
     with path.open("rb") as file:
         response, part = _build_response(request, os.fstat(file.fileno()).st_size, tag, headers)
         if part and request.method != "HEAD":
@@ -32,11 +32,11 @@ async def send_file(request: web.Request, path: Path, tag: str, headers: Mapping
 async def send_download(
     request: web.Request, arrival: DownloadReader, size: int, tag: str, headers: Mapping[str, str]
 ) -> web.StreamResponse:
-    """The same of what is on its way. Its last piece goes out when all of it turned out to be right."""
+    """Send a blob that is still downloading. The final chunk is sent only after the blob has been verified."""
     response, part = _build_response(request, size, tag, headers)
     if part and request.method != "HEAD":
         async with aclosing(arrival.read_range(part)) as pieces:
-            first = await anext(pieces)  # what fails before there is anything can still be said
+            first = await anext(pieces)  # an error before the first chunk can still set the status
             await response.prepare(request)
             await response.write(first)
             async for piece in pieces:
@@ -48,7 +48,7 @@ async def send_download(
 def _build_response(
     request: web.Request, size: int, tag: str, headers: Mapping[str, str]
 ) -> tuple[web.StreamResponse, range]:
-    """The answer's head, and what is to be sent: nothing where the head is all."""
+    """Return the response and the byte range to send, which is empty if there is no body."""
     headers = {**headers, "ETag": f'"{tag}"', "Accept-Ranges": "bytes"}
     if is_not_modified(request, tag):
         return web.Response(status=304, headers={"ETag": f'"{tag}"'}), range(0)
@@ -65,19 +65,19 @@ def _build_response(
 
 
 def is_not_modified(request: web.Request, tag: str) -> bool:
-    """Whether the client has it already."""
+    """Return whether If-None-Match shows that the client already has this content."""
     return any(known.value in (tag, "*") for known in request.if_none_match or ())
 
 
 def _should_honor_range(request: web.Request, tag: str) -> bool:
-    """A client that means another content by its range wants all of this one; several ranges are more than is offered."""
+    """Return whether to honor the Range header. A mismatched If-Range or multiple ranges get the whole content."""
     text = request.headers.get("Range", "")
     condition = request.headers.get("If-Range")
     return text.startswith("bytes=") and "," not in text and condition in (None, f'"{tag}"')
 
 
 def _requested_range(request: web.Request, size: int, tag: str) -> range | None:
-    """None where there is no such part."""
+    """Return the requested byte range, or None if it is unsatisfiable."""
     if not _should_honor_range(request, tag):
         return range(size)
     try:

@@ -1,8 +1,8 @@
-"""The registry's HTTP server: the OCI distribution API of the whole cluster, on this node.
+"""Runs the HTTP server of the cluster registry on this node.
 
-On loopback it asks for nothing, as Docker's clients expect of localhost, but takes no web page's requests. Elsewhere it listens
-only with TLS and accounts. An address that somebody else has is tried again: a registry that cannot be reached is no reason for
-a node to stand still.
+On loopback it requires no authentication, as Docker clients expect of localhost, but rejects requests from web pages. Other
+addresses require TLS and credentials. If an address is in use, binding is retried in the background, so that the node keeps
+running without its registry.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ LISTEN_RETRY_DELAY = 2.0  # seconds
 def create_registry_app(
     routes: Iterable[web.RouteDef], accounts: RegistryAuthenticator | None = None, notes: Iterable[Middleware] = ()
 ) -> web.Application:
-    """With `accounts`, for those who have one; else for whoever is on this machine. `notes` hear of each request and its answer."""
+    """Build the application. Without `accounts` it serves only local clients. The middlewares `notes` observe every request."""
     app = http.create_application()
     app.middlewares[:0] = notes
     app.middlewares.append(registry_error_middleware)
@@ -52,14 +52,17 @@ def create_registry_app(
 
 @web.middleware
 async def _set_caller(request: web.Request, handler: http.Handler) -> web.StreamResponse:
-    """What a pull makes the registry keep is no change that somebody asks for; but some may not pull everything."""
+    """Set the current caller.
+
+    Reads run as the daemon, since caching is not a user's change, except for deploy users, whose access is restricted.
+    """
     asker = request.get(CALLER_KEY) or _delegated_caller(request) or Caller(address=request.remote or "")
     caller.set_caller(asker if request.method not in ("GET", "HEAD") or asker.role == DEPLOY else caller.DAEMON)
     return await handler(request)
 
 
 def _delegated_caller(request: web.Request) -> Caller | None:
-    """On loopback: this node's daemon asks in the name of a user who may not see everything. Nobody gets more by saying so."""
+    """Return the deploy user on whose behalf the local daemon reads, if any. The header can only reduce permissions."""
     try:
         asker = caller.caller_from_headers(request.headers)
     except (ValueError, msgspec.MsgspecError):
@@ -75,7 +78,7 @@ async def _add_headers(_: web.Request, response: web.StreamResponse) -> None:
 async def serve_registry(
     routes: list[web.RouteDef], settings: Settings, notes: Iterable[Middleware], users: UserAuthenticator | None
 ) -> None:
-    """Listen on all addresses of the settings, for ever."""
+    """Listen on all configured addresses until canceled."""
     async with asyncio.TaskGroup() as group:
         for address in listen_addresses(settings.registry):
             secured = None if address.is_loopback else server_ssl_context(settings)
@@ -124,12 +127,12 @@ async def _listen(app: web.Application, address: ListenAddress, secured: ssl.SSL
 
 
 async def _try_listen(begin: Callable[[str], Awaitable[None]], host: str, port: int, told: bool) -> bool:
-    """Whether there is nothing more to try."""
+    """Try to listen on an address, and return False if that should be retried."""
     try:
         await begin(host)
     except OSError as error:
         if error.errno in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT) and ":" in host:
-            return True  # a machine without IPv6
+            return True  # the host has no IPv6
         if not told:
             reason = os.strerror(error.errno) if error.errno else str(error)
             log.warning(

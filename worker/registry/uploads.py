@@ -1,6 +1,7 @@
-"""Blobs on their way in: appended piece by piece, verified, and only then moved to the content store.
+"""Manages blob uploads, which are appended in chunks and verified before they move to the blob store.
 
-registry/uploads/<uuid>/data and /repository; a client may go on after this daemon was killed. What nobody goes on with goes after a day.
+Each upload is stored in registry/uploads/<uuid>/ as the files `data` and `repository`, so a client can resume after a daemon
+crash. Abandoned uploads are deleted after a day.
 """
 
 from __future__ import annotations
@@ -20,13 +21,13 @@ from worker.images.layout import translate_disk_full
 from worker.registry.refusals import RegistryError
 from worker.sharing.part import run_in_thread_shielded
 
-_CHUNK_SIZE = 1 << 20  # bytes that are written at a time
-_LOCK_TIMEOUT = 10.0  # seconds that a request waits for the one before it
+_CHUNK_SIZE = 1 << 20  # bytes per write or read
+_LOCK_TIMEOUT = 10.0  # seconds to wait for the previous request
 _UPLOAD_TTL = 24 * 3600.0  # seconds
 
 
 class BlobUpload:
-    """`size` bytes of it are here, as far as nobody works on it."""
+    """Represents one upload. `size` is the number of bytes received, and is stable only while no request is writing."""
 
     def __init__(self, folder: Path, repository: str, known: Any = None) -> None:
         self.id = folder.name
@@ -36,11 +37,11 @@ class BlobUpload:
         self.size = self.data_path.stat().st_size
         self.closed = False
         self._lock = asyncio.Lock()
-        self._sha256 = known  # of all of it; None where that was not followed from the beginning
+        self._sha256 = known  # running hash; None unless it covers all the data
 
     @asynccontextmanager
     async def exclusive(self) -> AsyncIterator[None]:
-        """For the one request that works on it: one whose client went away may still be writing what came. Raises Refused."""
+        """Lock the upload for one request, since an earlier one whose client disconnected may still be writing. Raises RegistryError."""
         try:
             async with asyncio.timeout(_LOCK_TIMEOUT):
                 await self._lock.acquire()
@@ -58,7 +59,7 @@ class BlobUpload:
             self._lock.release()
 
     async def append(self, pieces: AsyncIterator[bytes], limit: int | None = None) -> None:
-        """Raises NoSpace; Refused where more than `limit` bytes come, of which none counts."""
+        """Append data. Raises NoSpace, or RegistryError if it exceeds `limit` bytes, in which case all of it is discarded."""
         begin, pending, length = self.size, list[bytes](), 0
         with self.data_path.open("ab", buffering=0) as file:
             try:
@@ -88,7 +89,7 @@ class BlobUpload:
                     self._sha256.update(piece)
 
     async def digest(self, algorithm: str = "sha256") -> str:
-        """Of all that came."""
+        """Return the digest of all data received."""
         if algorithm == "sha256" and self._sha256 is not None:
             return f"sha256:{self._sha256.hexdigest()}"
         return f"{algorithm}:{await asyncio.to_thread(_hash_file, self.data_path, algorithm)}"
@@ -109,14 +110,14 @@ class UploadStore:
         return upload
 
     def find(self, repository: str, id: str) -> BlobUpload:
-        """Raises Refused where there is none of this name in the repository."""
+        """Return an upload by id. Raises RegistryError if the repository has no such upload."""
         upload = self._active.get(id) or self._load_from_disk(id)
         if upload is None or upload.repository != repository:
             raise unknown_upload_error(id)
         return upload
 
     def _load_from_disk(self, id: str) -> BlobUpload | None:
-        """One that was begun before this daemon was."""
+        """Load an upload that was started before the daemon restarted."""
         try:
             folder = self._uploads_dir / str(uuid.UUID(id))
             upload = self._active[id] = BlobUpload(folder, (folder / "repository").read_text())
@@ -125,13 +126,13 @@ class UploadStore:
         return upload
 
     async def delete(self, upload: BlobUpload) -> None:
-        """Forget it, with what is left of it. Idempotent."""
+        """Delete an upload and its remaining files. Idempotent."""
         self._active.pop(upload.id, None)
         upload.closed = True
         await asyncio.to_thread(shutil.rmtree, upload.directory, ignore_errors=True)
 
     async def expire_periodically(self) -> None:
-        """End what nobody went on with for long, for ever."""
+        """Periodically delete abandoned uploads, until canceled."""
         while True:
             await asyncio.to_thread(self._sweep)
             await asyncio.sleep(_UPLOAD_TTL / 24)

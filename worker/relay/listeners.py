@@ -1,4 +1,4 @@
-"""The relay's ports: accept, choose a backend, say who the client is, copy."""
+"""Accepts connections on the relay's ports, picks a backend, sends the PROXY header and copies data in both directions."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from contextlib import suppress
 from worker.relay.wire import RelayPort
 
 BACKLOG = 1024
-CONNECT_TIMEOUT = 5.0  # seconds that a backend may take to take a connection
+CONNECT_TIMEOUT = 5.0  # seconds per backend
 WILDCARD_ADDRESSES = {socket.AF_INET: "0.0.0.0", socket.AF_INET6: "::"}
-_ACCEPT_RETRY_DELAY = 0.1  # seconds where there are no descriptors left
-_LINGER_RESET = (1).to_bytes(4, "little") + bytes(4)  # SO_LINGER: a reset instead of an end
+_ACCEPT_RETRY_DELAY = 0.1  # seconds to wait after running out of descriptors
+_LINGER_RESET = (1).to_bytes(4, "little") + bytes(4)  # SO_LINGER value that closes with RST instead of FIN
 _V2_SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n"
 _V2_PROXY_COMMAND = 0x21  # version 2, command PROXY
-_V2_FAMILY_CODES = {socket.AF_INET: 0x11, socket.AF_INET6: 0x21}  # address family with stream
-_BUFFER = memoryview(bytearray(1 << 18))  # of all connections
-_COPIES_PER_YIELD = 16  # copies without a pause, so that one fast connection does not starve the others
+_V2_FAMILY_CODES = {socket.AF_INET: 0x11, socket.AF_INET6: 0x21}  # address family and stream transport
+_BUFFER = memoryview(bytearray(1 << 18))  # shared by all connections
+_COPIES_PER_YIELD = 16  # keeps one fast connection from starving the others
 
 
 class RelayListener:
-    """One port, at all addresses of the host. Raises OSError where it is taken."""
+    """Listens on one port on all host addresses. Raises OSError if the port is in use."""
 
     def __init__(self, number: int, port: RelayPort, group: asyncio.TaskGroup) -> None:
         self.port = port
@@ -40,7 +40,7 @@ class RelayListener:
         self._tasks = [group.create_task(self._accept(sock)) for sock in self._sockets]
 
     def close(self) -> None:
-        """Take no more connections; those under way go on."""
+        """Stop accepting connections. Established connections continue."""
         for task in self._tasks:
             task.cancel()
         self._close_sockets()
@@ -85,7 +85,7 @@ class RelayListener:
             _reset_on_close(backend)
 
     async def _connect(self) -> socket.socket:
-        """To the next backend in turn that takes the connection. Raises OSError where none does."""
+        """Connect to the next available backend, round-robin. Raises OSError if none accepts."""
         failure = OSError(errno.ECONNREFUSED, "no task takes connections")
         for address, number in self._backends_round_robin():
             try:
@@ -132,7 +132,7 @@ async def _connect_to_backend(address: str, number: int, sources: list[str]) -> 
 
 
 def _strip_zone(address: tuple[str, int]) -> tuple[str, int]:
-    """Without the interface that a link-local address is told with."""
+    """Remove the zone suffix from a link-local address."""
     return address[0].partition("%")[0], address[1]
 
 
@@ -142,8 +142,10 @@ def _reset_on_close(sock: socket.socket) -> None:
 
 
 def build_proxy_header(version: str, client: tuple[str, int], asked: tuple[str, int]) -> bytes:
-    """What a connection from `client` to `asked` (address and port, both of one IP version) begins with, by haproxy's
-    proxy-protocol.txt; `version`: v1 or v2."""
+    """Build the PROXY protocol header (`version` is v1 or v2), as specified in HAProxy's proxy-protocol.txt.
+
+    `client` and `asked` are the source and destination (address, port), and must have the same IP version.
+    """
     family = socket.AF_INET6 if ":" in client[0] else socket.AF_INET
     if version == "v1":
         word = "TCP6" if family == socket.AF_INET6 else "TCP4"
@@ -154,7 +156,10 @@ def build_proxy_header(version: str, client: tuple[str, int], asked: tuple[str, 
 
 
 async def copy_bidirectional(one: socket.socket, other: socket.socket) -> None:
-    """Each side's end is handed on to the other. Raises OSError where a connection breaks: both are to be cut then."""
+    """Copy data in both directions, propagating half-closes.
+
+    Raises OSError if either connection fails; the caller must then reset both.
+    """
     async with asyncio.TaskGroup() as group:
         group.create_task(_copy(one, other))
         group.create_task(_copy(other, one))

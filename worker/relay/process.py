@@ -1,6 +1,7 @@
-"""The relay's process: `python -m shoal relay SOCKET`. It follows whatever daemon connects to its socket, and goes on while none does.
+"""Runs the relay process: `python -m shoal relay SOCKET`.
 
-It ends when it is told of no ports, once its connections have ended.
+It applies the config of whichever daemon connects to its socket, and keeps running without one. After receiving a config with no
+ports, it exits once its connections have closed.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from common import asyncio311
 from worker.relay.listeners import RelayListener
 from worker.relay.wire import RelayConfig, RelayResponse
 
-MAX_CONFIG_SIZE = 16 << 20  # bytes of a config
+MAX_CONFIG_SIZE = 16 << 20  # bytes
 
 
 class Relay:
@@ -26,7 +27,7 @@ class Relay:
         self.finished = asyncio.Event()
 
     async def handle_daemon(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """One daemon, for as long as it is there."""
+        """Apply configs from one daemon until it disconnects."""
         try:
             while line := await reader.readline():
                 answer = self._apply_config(msgspec.json.decode(line, type=RelayConfig))
@@ -35,7 +36,7 @@ class Relay:
                 if not self._listeners and not answer.failed:
                     self.finished.set()
         except (OSError, ValueError):
-            pass  # that daemon is gone; the next one tells everything
+            pass  # the next daemon sends the full config
         finally:
             writer.close()
 

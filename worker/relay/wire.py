@@ -1,4 +1,4 @@
-"""What the daemon tells the relay over its socket: one JSON line with everything, answered by one line."""
+"""Defines the protocol between the daemon and the relay: one JSON line with the full config, and one line in response."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import msgspec
 
 
 class RelayPort(msgspec.Struct, frozen=True):
-    """`version` of the header; `backends` are (address, port); `sources` are this host's own addresses towards them."""
+    """Configures one port: the PROXY protocol `version`, the `backends` as (address, port), and the local `sources` to connect from."""
 
     version: str
     backends: list[tuple[str, int]]
@@ -14,12 +14,12 @@ class RelayPort(msgspec.Struct, frozen=True):
 
 
 class RelayConfig(msgspec.Struct, frozen=True):
-    """All TCP ports of the relay. Without any it ends."""
+    """Lists all TCP ports of the relay. An empty config makes it exit."""
 
     ports: dict[int, RelayPort] = {}
 
 
 class RelayResponse(msgspec.Struct, frozen=True):
-    """Ports that cannot be listened at, with the reason."""
+    """Reports the ports that could not be bound, each with the reason."""
 
     failed: dict[int, str] = {}

@@ -1,7 +1,7 @@
-"""AppArmor: whether the machine has it, which profiles the kernel knows, and the default profile, loaded before it is first used.
+"""Detects AppArmor and loads the default profile on first use.
 
-The default profile bears Docker's name and forbids what Docker's does: mounting, writing to /proc and /sys outside of a
-container's own control group, reading what tells of the kernel, and signals and ptrace across the container's border.
+The default profile has Docker's name and restrictions. It denies mounting, writing to /proc and /sys outside the container's own
+cgroup, reading kernel internals, and signals and ptrace across the container boundary.
 """
 
 from __future__ import annotations
@@ -17,9 +17,8 @@ DEFAULT_PROFILE = "docker-default"
 UNCONFINED = "unconfined"
 _PROFILES_FILE = Path("/sys/kernel/security/apparmor/profiles")
 _ABI_FILE = Path("/etc/apparmor.d/abi/3.0")
-_loaded_by_this_process: set[str] = (
-    set()
-)  # by this process: what an earlier version or Docker loaded under the same name may differ
+# a profile that Docker or an earlier release loaded under the same name may differ
+_loaded_by_this_process: set[str] = set()
 _PROFILE_RULES = f"""profile {DEFAULT_PROFILE} flags=(attach_disconnected,mediate_deleted) {{
   capability,
   file,
@@ -52,12 +51,12 @@ _PROFILE_RULES = f"""profile {DEFAULT_PROFILE} flags=(attach_disconnected,mediat
 
 @cache
 def is_supported() -> bool:
-    """Whether the kernel enforces profiles and the program that loads them is installed."""
+    """Return whether the kernel enforces AppArmor and apparmor_parser is installed."""
     return _PROFILES_FILE.exists() and shutil.which("apparmor_parser") is not None
 
 
 def loaded_profiles() -> set[str]:
-    """The names of the kernel's profiles: "name (mode)" in each line."""
+    """Return the names of the profiles loaded in the kernel."""
     try:
         return {line.rpartition(" (")[0] for line in _PROFILES_FILE.read_text().splitlines()}
     except OSError:
@@ -65,9 +64,9 @@ def loaded_profiles() -> set[str]:
 
 
 async def ensure_profile_loaded(profile: str) -> None:
-    """Make sure that a container can be confined so. Raises InvalidArgument where the kernel has no such profile.
+    """Ensure that `profile` is loaded. Only the default profile is loaded on demand.
 
-    Only the default one is loaded here; ShoalError where that fails, since an unconfined container is not what was asked for.
+    Raises InvalidArgument if another profile is missing, and ShoalError if loading fails: the container must not run unconfined.
     """
     if profile == UNCONFINED or (
         profile in loaded_profiles() and (profile != DEFAULT_PROFILE or profile in _loaded_by_this_process)
@@ -89,6 +88,8 @@ async def ensure_profile_loaded(profile: str) -> None:
 
 
 def _profile_source() -> str:
-    """With the rules' version named, where the parser has it: without, newer kernels apply rules that this profile does not know of, and
-    deny UNIX sockets."""
+    """Return the default profile, pinned to ABI 3.0 if the parser supports it.
+
+    Without the pin, newer kernels apply rules that the profile does not cover and deny UNIX sockets.
+    """
     return f"abi <abi/3.0>,\n{_PROFILE_RULES}" if _ABI_FILE.exists() else _PROFILE_RULES

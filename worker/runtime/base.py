@@ -1,7 +1,7 @@
-"""The runtime's boundary: processes in namespaces, one monitor (conmon) per container, no state in the daemon.
+"""Defines the container runtime interface: namespaced processes, one monitor (conmon) per container, and no state in the daemon.
 
-All of a container's run-time files lie in its bundle folder, so that a new daemon recovers it from there. What a
-container is for (restart policy, health, names) is worker/engine's; its root file system is worker/images'.
+All runtime files of a container are in its bundle directory, from which a restarted daemon recovers it. Restart policies, health
+and names belong to worker/engine, and root file systems to worker/images.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import msgspec
 
 
 class ExitStatus(msgspec.Struct, frozen=True):
-    """How a process ended. `code` 128+n after signal n; `finished_at` from the monitor's exit file."""
+    """Describes how a process exited. `code` is 128+n after signal n; `finished_at` comes from the monitor's exit file."""
 
     code: int
     finished_at: datetime
@@ -23,26 +23,27 @@ class ExitStatus(msgspec.Struct, frozen=True):
 
 
 class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """What a container is created from: an OCI bundle (folder with config.json) and its standard streams."""
+    """Specifies a container to create: an OCI bundle (a directory with config.json), its standard streams and its log."""
 
     id: str
     bundle: Path
     tty: bool = False
     stdin: bool = False
     stdin_once: bool = False
-    machines_dev: bool = False  # its user is not root, and its /dev/null is the machine's
-    machines_root: bool = False  # its user and group are the machine's root
-    runtime: str = ""  # an OCI runtime's name; "" the daemon's own
-    log: Path | None = None  # file in CRI format; None: no log
-    log_max_size: int = -1  # bytes of one file, -1 unlimited
-    log_max_files: int = 1  # the log and its rotated files (log.1, log.2, …) together
-    log_compress: bool = False  # the rotated files
+    machines_dev: bool = False  # runs as non-root and bind-mounts the host's /dev/null
+    machines_root: bool = False  # runs as the host's root user and group
+    runtime: str = ""  # OCI runtime name; "" for the daemon's default
+    log: Path | None = None  # CRI-format file; None disables logging
+    log_max_size: int = -1  # bytes per file; -1 for unlimited
+    log_max_files: int = 1  # includes the current file and the rotated ones (log.1, log.2, …)
+    log_compress: bool = False  # compress the rotated files
 
 
 class ExecSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """A further process in a running container: an OCI process object (args, env, cwd, user, capabilities, …).
+    """Specifies an additional process in a running container.
 
-    `owner`: who gets its streams, by the machine's ids.
+    `process` is an OCI process object (args, env, cwd, user, capabilities, …). `owner` is the host uid and gid that own its
+    streams.
     """
 
     id: str
@@ -53,10 +54,10 @@ class ExecSpec(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class StdioStreams(Protocol):
-    """An attached process's standard streams. Reading must go on: a slow reader blocks the container's output."""
+    """Provides the standard streams of an attached process. Keep reading: a slow reader blocks the container's output."""
 
     async def read(self) -> tuple[int, bytes] | None:
-        """(1 stdout | 2 stderr, data), None at the end."""
+        """Return (stream, data), with 1 for stdout and 2 for stderr, or None at EOF."""
 
     async def write(self, data: bytes) -> None: ...
 
@@ -66,7 +67,7 @@ class StdioStreams(Protocol):
 
 
 class ExecHandle(Protocol):
-    """A started exec: its pid on the host, its streams (None where detached), its exit code."""
+    """Represents a started exec. `pid` is its process ID on the host."""
 
     pid: int
     streams: StdioStreams
@@ -77,7 +78,7 @@ class ExecHandle(Protocol):
 
 
 class ResourceUsage(NamedTuple):
-    """Nanoseconds of processors, bytes of memory without page cache that can be dropped, bytes from and to disks."""
+    """Holds CPU time in nanoseconds, memory in bytes excluding reclaimable page cache, and total disk I/O in bytes."""
 
     cpu: int
     memory: int
@@ -86,15 +87,15 @@ class ResourceUsage(NamedTuple):
 
 class Runtime(Protocol):
     async def create(self, launch: LaunchSpec) -> int:
-        """Create the container (its process waits to be started); return its pid. Nothing is left behind on failure."""
+        """Create the container without starting it and return its pid. Nothing is left behind on failure."""
 
     async def start(self, id: str) -> None: ...
 
     async def wait(self, id: str) -> ExitStatus:
-        """Wait for the container's end; returns at once where it has ended already. Any number of callers may wait."""
+        """Wait for the container to exit, or return immediately if it already has. Any number of callers may wait."""
 
     def on_oom(self, id: str, callback: Callable[[], None]) -> Callable[[], None]:
-        """Call `callback` when the kernel first kills one of the container's processes for memory; the answer ends that."""
+        """Call `callback` on the first OOM kill in the container. Return a function that cancels the subscription."""
 
     async def kill(self, id: str, signal: int, *, all: bool = False) -> None: ...
 
@@ -103,10 +104,10 @@ class Runtime(Protocol):
     async def resume(self, id: str) -> None: ...
 
     async def update(self, id: str, resources: Mapping[str, Any]) -> None:
-        """Change limits of a running container; `resources` is OCI's linux.resources."""
+        """Change the limits of a running container. `resources` is OCI's linux.resources."""
 
     async def delete(self, id: str, *, force: bool = False) -> None:
-        """Remove what the runtime knows of a container and its run-time files and cgroup. Idempotent."""
+        """Remove the container's runtime state, runtime files and cgroup. Idempotent."""
 
     async def attach(self, id: str) -> StdioStreams: ...
 
@@ -115,27 +116,27 @@ class Runtime(Protocol):
     async def exec(self, id: str, spec: ExecSpec) -> ExecHandle: ...
 
     async def recover(self, id: str, bundle: Path) -> int | ExitStatus | None:
-        """After a daemon's restart: the pid of a container that still runs, its Exit, or None where it is unknown."""
+        """Recover a container after a daemon restart. Return its pid if it is running, its ExitStatus if it exited, or None if unknown."""
 
     async def stats(self, id: str) -> dict[str, Any]:
-        """cpu_stats, memory_stats, blkio_stats, pids_stats in Docker's shape, without networks."""
+        """Return cpu_stats, memory_stats, blkio_stats and pids_stats in Docker's format, without network counters."""
 
     async def resource_usage(self, id: str) -> ResourceUsage:
-        """What all containers are asked for again and again: a fraction of the work of `stats`."""
+        """Return the basic usage counters. This is much cheaper than `stats`, so it suits polling all containers."""
 
     async def pids(self, id: str) -> Sequence[int]: ...
 
 
 class LogLine(msgspec.Struct, frozen=True, gc=False):
-    """A line of a log; `nanos` since the epoch."""
+    """Holds one log line. `nanos` is its timestamp in nanoseconds since the epoch."""
 
     nanos: int
     stream: int  # 1 stdout, 2 stderr
-    data: bytes  # with its newline, where it had one
+    data: bytes  # includes the trailing newline, if there was one
 
     @property
     def time(self) -> datetime:
-        """The same moment, cut to microseconds."""
+        """Return the timestamp truncated to microseconds."""
         seconds, rest = divmod(self.nanos, 1_000_000_000)
         return datetime.fromtimestamp(seconds, UTC).replace(microsecond=rest // 1000)
 

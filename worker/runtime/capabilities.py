@@ -1,4 +1,4 @@
-"""Capabilities as Docker resolves them: the default set, additions, removals, ALL, privileged, what the kernel knows."""
+"""Resolves a container's Linux capabilities by Docker's rules, limited to those the kernel and the daemon have."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 from common.capabilities import DEFAULT_CAPABILITIES
 from common.errors import InvalidArgument
 
-# In the kernel's order: a capability's place is its number.
+# In kernel order: a capability's index is its number.
 _CAPABILITY_NAMES = (
     "CHOWN DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID KILL SETGID SETUID SETPCAP LINUX_IMMUTABLE NET_BIND_SERVICE "
     "NET_BROADCAST NET_ADMIN NET_RAW IPC_LOCK IPC_OWNER SYS_MODULE SYS_RAWIO SYS_CHROOT SYS_PTRACE SYS_PACCT SYS_ADMIN "
@@ -21,7 +21,7 @@ ALL_CAPABILITIES = tuple(f"CAP_{name}" for name in _CAPABILITY_NAMES.split())
 
 @cache
 def available_capabilities() -> tuple[str, ...]:
-    """What this process may give away: known to the kernel and in our bounding set (a container's daemon has fewer)."""
+    """Return the capabilities that the kernel knows and the daemon's bounding set contains. A containerized daemon has fewer."""
     status = Path("/proc/self/status").read_text()
     bounding = int(next(line.split()[1] for line in status.splitlines() if line.startswith("CapBnd:")), 16)
     last = int(Path("/proc/sys/kernel/cap_last_cap").read_text())
@@ -29,10 +29,11 @@ def available_capabilities() -> tuple[str, ...]:
 
 
 def resolve_capabilities(add: Iterable[str] | None, drop: Iterable[str] | None, privileged: bool) -> list[str]:
-    """The capabilities of a container, sorted, with their CAP_ prefix. Raises InvalidArgument for unknown ones.
+    """Return a container's capabilities, sorted and with the CAP_ prefix.
 
-    As Docker: privileged has all and neither list counts; dropping ALL leaves exactly what is added; adding ALL gives all
-    but what is dropped; else the default set, plus, minus. One asked for by name that the kernel lacks is refused.
+    As in Docker, a privileged container gets all of them and both lists are ignored. Dropping ALL leaves only the added ones, and
+    adding ALL grants all but the dropped ones. Otherwise the lists modify the default set. Raises InvalidArgument if a named
+    capability is unknown or unavailable.
     """
     added, dropped = _normalize(add), _normalize(drop)
     if privileged:

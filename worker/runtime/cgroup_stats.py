@@ -1,4 +1,4 @@
-"""A container's counters in the shape of Docker's stats: cpu_stats, memory_stats, blkio_stats, pids_stats."""
+"""Reads a container's cgroup counters in the format of Docker's stats: cpu_stats, memory_stats, blkio_stats and pids_stats."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _V1_BLKIO_FILES = {
 
 
 def read_stats(cgroup: Cgroup) -> dict[str, Any]:
-    """One sample; a container that has no group any more gives zeros."""
+    """Return one sample. The counters are zero if the cgroup no longer exists."""
     two = cgroup.hierarchies.version == 2
     cpu = _cpu_v2(cgroup) if two else _cpu_v1(cgroup)
     cpu |= {"system_cpu_usage": _host_cpu_total(), "online_cpus": len(os.sched_getaffinity(0))}
@@ -40,7 +40,7 @@ def read_stats(cgroup: Cgroup) -> dict[str, Any]:
 
 
 def read_usage(cgroup: Cgroup) -> ResourceUsage:
-    """The least that says what a container uses: a quarter of the files, for who asks for all containers again and again."""
+    """Return the basic usage counters. This reads a quarter of the files that `read_stats` does, so it suits polling."""
     memory = cgroup.controller_dir("memory")
     if cgroup.hierarchies.version == 2:
         cpu = read_flat_keyed(cgroup.controller_dir("cpu") / "cpu.stat").get("usage_usec", 0) * 1000
@@ -91,18 +91,18 @@ def _throttling_data(values: dict[str, int], nanoseconds: int) -> dict[str, int]
 
 
 def _host_cpu_total() -> int:
-    """Nanoseconds that all processors spent, idle included."""
+    """Return the total time of all CPUs in nanoseconds, including idle time."""
     return sum(_host_cpu_times())
 
 
 def host_cpu_busy_time() -> int:
-    """Nanoseconds that all processors worked."""
+    """Return the time that all CPUs have spent busy, in nanoseconds."""
     spent = _host_cpu_times()
-    return sum(spent) - sum(spent[3:5])  # idle, and waiting for disks
+    return sum(spent) - sum(spent[3:5])  # idle and iowait
 
 
 def _host_cpu_times() -> list[int]:
-    """The first seven fields, as Docker counts."""
+    """Return the first seven CPU fields of /proc/stat (those Docker counts) in nanoseconds."""
     fields = read_cgroup_file(Path("/proc/stat")).partition("\n")[0].split()[1:8]
     return [int(ticks) * _NS_PER_TICK for ticks in fields]
 
@@ -130,13 +130,13 @@ def _memory_v2(cgroup: Cgroup) -> dict[str, Any]:
 
 
 def _effective_memory_limit(bytes_: int | None) -> int:
-    """What a container can have at most is what the machine has."""
+    """Cap a memory limit at the host's memory, which is also the value for no limit."""
     return min(bytes_ or host_memory(), host_memory())
 
 
 @cache
 def host_memory() -> int:
-    """Bytes of this machine's memory."""
+    """Return the host's physical memory in bytes."""
     return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 
 
@@ -151,13 +151,13 @@ def _blkio_v1(cgroup: Cgroup) -> dict[str, Any]:
 
 
 def _read_blkio_v1_entries(cgroup: Cgroup, files: Iterable[str]) -> list[dict[str, Any]]:
-    """Of the first file that has any."""
+    """Return the entries of the first non-empty file in `files`."""
     folder = cgroup.controller_dir("blkio")
     return next((entries for file in files if (entries := _parse_blkio_entries(read_cgroup_file(folder / file)))), [])
 
 
 def _parse_blkio_entries(text: str) -> list[dict[str, Any]]:
-    """Lines "8:0 Read 4096", or "8:0 4096" where a file knows no operations."""
+    """Parse lines such as "8:0 Read 4096", or "8:0 4096" in files without an operation column."""
     entries = []
     for words in map(str.split, text.splitlines()):
         if len(words) >= 2 and ":" in words[0]:
@@ -168,7 +168,7 @@ def _parse_blkio_entries(text: str) -> list[dict[str, Any]]:
 
 
 def _blkio_v2(cgroup: Cgroup) -> dict[str, Any]:
-    """io.stat's lines: "8:0 rbytes=1 wbytes=2 rios=3 wios=4 dbytes=5 dios=6"."""
+    """Parse io.stat, whose lines look like "8:0 rbytes=1 wbytes=2 rios=3 wios=4 dbytes=5 dios=6"."""
     shaped: dict[str, Any] = dict.fromkeys(_V1_BLKIO_FILES)
     sizes, counts = [], []
     for words in map(str.split, read_cgroup_file(cgroup.controller_dir("io") / "io.stat").splitlines()):

@@ -1,7 +1,6 @@
-"""Control groups of containers: where they are, who is in them, whether they are frozen, taking them away.
+"""Locates, inspects, freezes and removes container cgroups in the v1, v2 and hybrid layouts.
 
-Serves the pure v1, the pure v2 and the hybrid layout. Making them and setting limits is the OCI runtime's work; their
-counters in Docker's shape are cgroup_stats.py's.
+The OCI runtime creates them and sets their limits. worker/runtime/cgroup_stats.py reads their counters.
 """
 
 from __future__ import annotations
@@ -19,14 +18,14 @@ _CONTROLLERS |= {"net_cls", "net_prio", "perf_event", "name=systemd"}
 
 @dataclass(frozen=True)
 class CgroupHierarchies:
-    """The mounted hierarchies: v1 ones by controller, and v2's mount where there is one."""
+    """Holds the cgroup mount points: v1 by controller, and v2 if it is mounted."""
 
     v1: dict[str, Path]
     v2: Path | None
 
     @property
     def version(self) -> int:
-        """2 where v2 has the controllers; a hybrid layout counts as 1."""
+        """Return 2 if the controllers are on v2. A hybrid layout counts as 1."""
         return 1 if "memory" in self.v1 else 2
 
     def mount_points(self) -> set[Path]:
@@ -35,7 +34,7 @@ class CgroupHierarchies:
 
 @cache
 def cgroup_hierarchies() -> CgroupHierarchies:
-    """This machine's, read once from /proc/self/mountinfo."""
+    """Return the host's cgroup hierarchies, read once from /proc/self/mountinfo."""
     return parse_mountinfo(Path("/proc/self/mountinfo").read_text())
 
 
@@ -55,9 +54,11 @@ def parse_mountinfo(text: str) -> CgroupHierarchies:
 
 
 def warm_up_cgroup_migration() -> None:
-    """Blocks. With version 1, the first process that changes its group after a quiet moment waits 10 ms and more, until all processors
-    have let go of a lock; those that follow soon do not. So this process changes to the group where it is, ahead of the one that
-    matters."""
+    """Move this process into its current cgroup to speed up the next real migration. Blocking.
+
+    On cgroup v1, the first migration after an idle period waits 10 ms or more for all CPUs to release a lock. Migrations that
+    follow soon after do not.
+    """
     with contextlib.suppress(OSError):
         for line in Path("/proc/self/cgroup").read_text().splitlines():
             _, controllers, path = line.split(":", 2)
@@ -66,19 +67,19 @@ def warm_up_cgroup_migration() -> None:
 
 
 class Cgroup:
-    """The control group of one container. `path` is absolute below every hierarchy's mount: /shoal/<id>."""
+    """Represents the cgroup of one container. `path` is relative to each hierarchy's mount point, as in /shoal/<id>."""
 
     def __init__(self, path: str, where: CgroupHierarchies | None = None) -> None:
         self.hierarchies = where or cgroup_hierarchies()
         self._path = path.lstrip("/")
 
     def controller_dir(self, controller: str) -> Path:
-        """Where the files of `controller` lie, by the layout's version."""
+        """Return the directory that holds the files of `controller`."""
         mount = self.hierarchies.v2 if self.hierarchies.version == 2 else self.hierarchies.v1.get(controller)
         return (mount or Path("/nonexistent")) / self._path
 
     def pids(self) -> list[int]:
-        """All processes in the group and the groups below it."""
+        """Return the pids in this cgroup and its descendants."""
         found: set[int] = set()
         for folder, _, _ in os.walk(self.controller_dir("pids")):
             found.update(int(pid) for pid in read_cgroup_file(Path(folder) / "cgroup.procs").split())
@@ -91,12 +92,12 @@ class Cgroup:
         return read_cgroup_file(folder / "freezer.state").strip() in ("FROZEN", "FREEZING")
 
     def freeze(self) -> None:
-        """Have all its processes stand still; `still` says when they do. Raises OSError."""
+        """Start freezing all processes; `is_fully_frozen` reports completion. Raises OSError."""
         file, word = ("cgroup.freeze", "1") if self.hierarchies.version == 2 else ("freezer.state", "FROZEN")
         (self.controller_dir("freezer") / file).write_text(word)
 
     def is_fully_frozen(self) -> bool:
-        """Whether none of them runs any more. A group that is gone is not still: who knows what it did last."""
+        """Return whether freezing has completed. False for a deleted cgroup, because its processes may have run before they exited."""
         folder = self.controller_dir("freezer")
         if self.hierarchies.version == 2:
             return read_flat_keyed(folder / "cgroup.events").get("frozen") == 1
@@ -104,23 +105,23 @@ class Cgroup:
 
     @property
     def thaw_command(self) -> tuple[Path, str]:
-        """The file that lets them run again, and the word to write there."""
+        """Return the control file and the value to write to it to thaw the cgroup."""
         file, word = ("cgroup.freeze", "0") if self.hierarchies.version == 2 else ("freezer.state", "THAWED")
         return self.controller_dir("freezer") / file, word
 
     def thaw(self) -> None:
-        """Let frozen processes run again, so that signals reach them. Idempotent."""
+        """Resume frozen processes so that they can handle signals. Idempotent."""
         file, word = self.thaw_command
         with contextlib.suppress(OSError):
             file.write_text(word)
 
     def oom_kill_count(self) -> int:
-        """How many processes the kernel has killed because of the group's memory limit."""
+        """Return the number of processes killed for exceeding the cgroup's memory limit."""
         file = "memory.events" if self.hierarchies.version == 2 else "memory.oom_control"
         return read_flat_keyed(self.controller_dir("memory") / file).get("oom_kill", 0)
 
     def remove(self) -> bool:
-        """Remove the group from every hierarchy. False where a process that still ends keeps it; idempotent."""
+        """Remove the cgroup from every hierarchy. Return False if an exiting process still keeps it busy. Idempotent."""
         gone = True
         for mount in self.hierarchies.mount_points():
             for folder in _walk_bottom_up(mount / self._path):
@@ -133,7 +134,7 @@ class Cgroup:
         return gone
 
     def remove_if_empty(self) -> None:
-        """Remove the group where neither processes nor groups are in it."""
+        """Remove the cgroup if it has no processes and no child cgroups."""
         for mount in self.hierarchies.mount_points():
             with contextlib.suppress(OSError):
                 (mount / self._path).rmdir()
@@ -145,7 +146,7 @@ def _walk_bottom_up(top: Path) -> Iterator[Path]:
 
 
 def read_cgroup_file(path: Path) -> str:
-    """A cgroup file's text, "" where it is not there (a controller is off, the container just ended)."""
+    """Return a cgroup file's text, or "" if it is missing because the controller is disabled or the container just exited."""
     try:
         return path.read_text()
     except OSError:
@@ -153,12 +154,12 @@ def read_cgroup_file(path: Path) -> str:
 
 
 def read_cgroup_int(path: Path) -> int | None:
-    """A file with one number; None for "max" and for none."""
+    """Read a single-value file. Return None if it holds "max" or is missing."""
     text = read_cgroup_file(path).strip()
     return int(text) if text.isdigit() else None
 
 
 def read_flat_keyed(path: Path) -> dict[str, int]:
-    """A file of lines "key value"."""
+    """Read a file of "key value" lines."""
     lines = (line.split() for line in read_cgroup_file(path).splitlines())
     return {words[0]: int(words[1]) for words in lines if len(words) == 2 and words[1].isdigit()}

@@ -1,6 +1,6 @@
-"""Taking away all that one container is on the machine: processes, monitor, runtime's state, control group, run-time files.
+"""Removes a container from the host: its processes, monitor, OCI runtime state, cgroup and runtime files.
 
-Works from whatever a crash has left, and again from what its own crash has left.
+Cleanup works from any state that a crash can leave, including a crash during cleanup.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ from worker.runtime.oci import OciRuntime
 from worker.runtime.process import wait_for_exit
 
 log = structlog.get_logger()
-_MAX_KILL_ATTEMPTS = 500  # of 10 ms each, until killed processes are gone
+_MAX_KILL_ATTEMPTS = 500  # checks for killed processes to exit, 10 ms apart
 _KILL_POLL_INTERVAL = 0.01
 
 
 async def clean_up_container(oci: OciRuntime, layout: BundleLayout, cgroup: Cgroup) -> None:
-    """Remove a container in any state. Raises ShoalError where its processes cannot be killed."""
+    """Remove a container in any state. Raises ShoalError if its processes cannot be killed."""
     cgroup.thaw()
     if layout.pid() is None:
         await abort_creation(layout)
     try:
         await oci.delete(layout.id)
-    except ShoalError as error:  # its state is torn, or an earlier daemon's delete is still at work
+    except ShoalError as error:  # corrupt state, or a previous daemon's delete is still running
         log.info(
             "the OCI runtime cannot delete a container, the daemon removes it itself", id=layout.id, error=error.message
         )
@@ -44,7 +44,7 @@ async def clean_up_container(oci: OciRuntime, layout: BundleLayout, cgroup: Cgro
 
 
 async def abort_creation(layout: BundleLayout) -> None:
-    """Kill those who are just creating the container: its monitor, the OCI runtime and what that has forked."""
+    """Kill the processes that are still creating the container: its monitor, the OCI runtime and its children."""
     for _ in range(_MAX_KILL_ATTEMPTS):
         creators = _find_creator_pids(layout.folder)
         if not creators:
@@ -55,19 +55,19 @@ async def abort_creation(layout: BundleLayout) -> None:
 
 
 def _find_creator_pids(bundle: Path) -> list[int]:
-    """Processes that were started with `--bundle` and this folder."""
+    """Return the pids of the processes started with `--bundle` and this directory."""
     wanted = b"--bundle\0" + os.fsencode(bundle) + b"\0"
     found = []
     for entry in os.scandir("/proc"):
         if entry.name.isdigit():
-            with contextlib.suppress(OSError):  # it has ended meanwhile
+            with contextlib.suppress(OSError):  # the process has exited
                 if wanted in Path(entry.path, "cmdline").read_bytes():
                     found.append(int(entry.name))
     return found
 
 
 async def _destroy_cgroup(layout: BundleLayout, cgroup: Cgroup) -> None:
-    """Kill what is left in the control group, and remove that."""
+    """Kill the processes left in the cgroup and remove it."""
     for _ in range(_MAX_KILL_ATTEMPTS):
         for pid in cgroup.pids():
             signal_process(pid, SIGKILL)
@@ -78,13 +78,13 @@ async def _destroy_cgroup(layout: BundleLayout, cgroup: Cgroup) -> None:
 
 
 async def _wait_for_monitors(layout: BundleLayout) -> None:
-    """Wait for the container's monitor and its execs': they end by themselves when their processes are gone."""
+    """Wait for the monitors of the container and its execs, which exit once their processes have."""
     for each in (layout, *(BundleLayout(layout.id, folder) for folder in layout.execs_dir.glob("*"))):
         if monitor := each.monitor_pid():
             await wait_for_exit(monitor)
 
 
 def signal_process(pid: int, signal: int) -> None:
-    """Signal a process; one that is gone is no error."""
+    """Signal a process, unless it has already exited."""
     with contextlib.suppress(ProcessLookupError):
         os.kill(pid, signal)

@@ -1,6 +1,6 @@
-"""Rotated logs that are compressed: making them in the background, reading them.
+"""Compresses rotated logs in the background and decompresses them for readers.
 
-A compressed file keeps the name of the plain one (log.1, log.2, …) and is known by gzip's first bytes, which no log begins with.
+A compressed file keeps its name (log.1, log.2, …). It is recognized by the gzip magic bytes, which never start a plain log.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ import structlog
 log = structlog.get_logger()
 _GZIP_MAGIC = b"\x1f\x8b"
 _CHUNK_SIZE = 1 << 20  # bytes
-_TIMESTAMP_LENGTH = 35  # bytes of a record's time, by which the beginnings of a log's files are in order
+_TIMESTAMP_LENGTH = 35  # bytes; the first timestamp orders the files of a log
 
 
 def is_compressed(fd: int) -> bool:
@@ -28,7 +28,7 @@ def is_compressed(fd: int) -> bool:
 
 
 def first_timestamp(fd: int) -> bytes:
-    """The time of a log file's first record, compressed or not."""
+    """Return the timestamp of the first record in a plain or compressed log file."""
     if not is_compressed(fd):
         return os.pread(fd, _TIMESTAMP_LENGTH, 0)
     with os.fdopen(os.dup(fd), "rb") as file, gzip.open(file) as plain:
@@ -37,7 +37,7 @@ def first_timestamp(fd: int) -> bytes:
 
 
 def decompress_to_tempfile(fd: int, folder: Path) -> int:
-    """A descriptor of the plain text, in a nameless file on the disk of `folder`. Blocking. `fd` is closed."""
+    """Decompress `fd` into an unlinked file in `folder` and return that file's descriptor. Closes `fd`. Blocking."""
     with os.fdopen(fd, "rb") as file, gzip.open(file) as plain, tempfile.TemporaryFile(dir=folder) as target:
         shutil.copyfileobj(plain, target, _CHUNK_SIZE)
         target.flush()
@@ -46,7 +46,7 @@ def decompress_to_tempfile(fd: int, folder: Path) -> int:
 
 
 class LogCompressor:
-    """Compresses one log's rotated files, one after the other, in a thread."""
+    """Compresses the rotated files of one log in a thread, one at a time."""
 
     def __init__(self, folder: Path, files: Callable[[], Sequence[Path]]) -> None:
         self._list_rotated = files
@@ -55,7 +55,7 @@ class LogCompressor:
         self._stopped = threading.Event()
 
     def compress_next(self) -> None:
-        """Begin with the next plain file, unless one is being compressed."""
+        """Start compressing the oldest plain file, unless a compression is in progress."""
         waiting = () if self._busy or self._stopped.is_set() else reversed(self._list_rotated())
         for path in waiting:
             with suppress(FileNotFoundError):
@@ -72,7 +72,7 @@ class LogCompressor:
         self._stopped.set()
 
     def _compress(self, fd: int) -> int:
-        """The inode of the plain file; 0 where it was given up."""
+        """Compress `fd` into the temporary file. Return the source's inode, or 0 if stopped."""
         with os.fdopen(fd, "rb") as source, gzip.open(self._temp_path, "wb", compresslevel=6) as target:
             while chunk := source.read(_CHUNK_SIZE):
                 if self._stopped.is_set():
@@ -81,7 +81,7 @@ class LogCompressor:
             return os.fstat(source.fileno()).st_ino
 
     def _on_compressed(self, work: asyncio.Future[int]) -> None:
-        """Put the compressed file in the plain one's place: its name may have changed meanwhile."""
+        """Replace the plain file with the compressed one. It is found by inode, because rotation may have renamed it."""
         self._busy = False
         try:
             inode = work.result()
@@ -92,6 +92,6 @@ class LogCompressor:
                         self.compress_next()
                         return
             self._temp_path.unlink(missing_ok=True)
-        except OSError as error:  # a full disk, or the container is gone: the plain file stays
+        except OSError as error:  # disk full or container removed: keep the plain file
             log.warning("a rotated log stays uncompressed", file=str(self._temp_path.parent), error=str(error))
             self._temp_path.unlink(missing_ok=True)

@@ -1,7 +1,6 @@
-"""The runtime: containers by conmon and an OCI runtime (crun by default).
+"""Runs containers with conmon and an OCI runtime (crun by default).
 
-Holds nothing that a new daemon could not find again: a container's truth is its bundle folder (layout.py), its monitor
-and its control group. Logs' rotation is rotation.py's; what a container is for is worker/engine's.
+A restarted daemon can rebuild all state from each container's bundle directory (worker/runtime/layout.py), monitor and cgroup.
 """
 
 from __future__ import annotations
@@ -33,14 +32,14 @@ from worker.runtime.streams import AttachSocket
 
 
 class ConmonRuntime:
-    """Implements worker.runtime.base.Runtime. `start_up()` before anything else; `close()` touches no container."""
+    """Implements worker.runtime.base.Runtime. Call `start_up()` first; `close()` leaves containers running."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self.oci = OciRuntime(settings, settings.runtime)
         self.seccomp = SeccompCache(settings, self.oci)
         self.monitors = ConmonLauncher(settings)
-        self._extra_runtimes: dict[str, OciRuntime] = {}  # that containers asked for, by name
+        self._extra_runtimes: dict[str, OciRuntime] = {}  # non-default runtimes in use, by name
         self._inotify = Inotify()
         self._log_scheduler = LogReadScheduler()
         self._rotator = LogRotator(self._inotify)
@@ -48,7 +47,7 @@ class ConmonRuntime:
         self._warm_up_future: asyncio.Future[None] | None = None
 
     async def start_up(self) -> None:
-        """Find conmon and the OCI runtime. Raises Unavailable."""
+        """Locate conmon and the OCI runtime. Raises Unavailable."""
         await self.oci.start_up()
         await self.seccomp.start_up()
         await self.monitors.start_up()
@@ -57,7 +56,7 @@ class ConmonRuntime:
         self._rotator.start_up()
 
     async def close(self) -> None:
-        """Take the daemon's own control groups away where no container is left in them."""
+        """Release the daemon's resources and remove its parent cgroups if they are empty."""
         self._rotator.close()
         self._inotify.close()
         for runtime in (self.oci, *self._extra_runtimes.values()):
@@ -66,7 +65,7 @@ class ConmonRuntime:
             Cgroup(root).remove_if_empty()
 
     def warm_up(self) -> None:
-        """A container will be created in a moment: let what that waits for begin now."""
+        """Warm up cgroup v1 migration in the background, ahead of a `create` call."""
         if cgroup_hierarchies().version == 1 and (self._warm_up_future is None or self._warm_up_future.done()):
             self._warm_up_future = asyncio.get_running_loop().run_in_executor(None, warm_up_cgroup_migration)
 
@@ -89,7 +88,7 @@ class ConmonRuntime:
         await (await self._oci_runtime_for(layout)).start(id, hooks=layout.has_hooks())
 
     async def is_started(self, id: str) -> bool:
-        """Whether a known container runs or is paused: it was created, and then started."""
+        """Return whether the container is running or paused, as opposed to only created."""
         return await (await self._oci_runtime_for(self._layout(id))).is_started(id)
 
     async def wait(self, id: str) -> ExitStatus:
@@ -99,7 +98,7 @@ class ConmonRuntime:
         return await self._collect_exit_status(layout)
 
     async def _collect_exit_status(self, layout: BundleLayout) -> ExitStatus:
-        """How a container whose monitor is gone ended. One that outlived its monitor lost its streams: it is killed."""
+        """Return the exit status of a container whose monitor has exited. A process that outlived it has no streams and is killed."""
         if layout.exit_status() is None:
             cgroup = self._cgroup(layout)
             cgroup.thaw()
@@ -122,19 +121,19 @@ class ConmonRuntime:
                 stop()
                 callback()
 
-        # With version 2 the monitor misses kills: the kernel's own file tells of all of them.
+        # On cgroup v2 the monitor misses some kills, but memory.events reports all of them.
         watched = (
             cgroup.controller_dir("memory") / "memory.events" if cgroup.hierarchies.version == 2 else layout.oom_dir
         )
         try:
             stop = self._inotify.watch(watched, check_oom)
-        except FileNotFoundError:  # it has ended long ago
+        except FileNotFoundError:  # the container has already exited
             return lambda: None
         check_oom()
         return stop
 
     async def kill(self, id: str, signal: int, *, all: bool = False) -> None:
-        """Raises Conflict where the container does not run."""
+        """Signal the container's main process, or all its processes. Raises Conflict if it is not running."""
         layout = self._layout(id)
         cgroup = self._cgroup(layout)
         pid = layout.pid()
@@ -154,10 +153,10 @@ class ConmonRuntime:
 
     async def update(self, id: str, resources: Mapping[str, Any]) -> None:
         cpu = resources.get("cpu", {})
-        if cpu.get("quota") == -1 and cgroup_hierarchies().version == 1:  # crun cannot write it there
+        if cpu.get("quota") == -1 and cgroup_hierarchies().version == 1:  # crun cannot write -1 on cgroup v1
             (self._cgroup(self._layout(id)).controller_dir("cpu") / "cpu.cfs_quota_us").write_text("-1")
             resources = {**resources, "cpu": {name: value for name, value in cpu.items() if name != "quota"}}
-        if resources.get("pids", {}).get("limit") == -1:  # nor "max" anywhere
+        if resources.get("pids", {}).get("limit") == -1:  # crun cannot write "max" on either version
             (self._cgroup(self._layout(id)).controller_dir("pids") / "pids.max").write_text("max")
             resources = {name: value for name, value in resources.items() if name != "pids"}
         await (await self._oci_runtime_for(self._layout(id))).update(id, resources)
@@ -188,7 +187,7 @@ class ConmonRuntime:
         if not layout.launch_file.exists():
             layout.launch_temp_file.unlink(missing_ok=True)
             return None
-        if layout.pid() is None and layout.exit_status() is None:  # a daemon died while it created the container
+        if layout.pid() is None and layout.exit_status() is None:  # the daemon died while creating the container
             await self._remove(layout)
             return None
         self._bundles[id] = layout
@@ -199,7 +198,10 @@ class ConmonRuntime:
         return pid
 
     def log(self, id: str, path: Path, runs: RunIteratorFactory = current_run_only) -> ContainerLog:
-        """The log of a container, known or not: only a running one's can be followed, to the end of the last of its `runs`."""
+        """Return a container's log, even if the runtime does not know the container.
+
+        Only the log of a running container can be followed, until the last of its `runs` ends.
+        """
         return ContainerLog(path, self._inotify, self._log_scheduler, lambda: self._bundles.get(id), runs)
 
     async def stats(self, id: str) -> dict[str, Any]:
@@ -215,11 +217,11 @@ class ConmonRuntime:
         try:
             runtime = await self._oci_runtime_for(layout)
         except Unavailable:
-            runtime = self.oci  # what it cannot delete is done by hand
+            runtime = self.oci  # the cleanup removes whatever this runtime cannot
         await clean_up_container(runtime, layout, self._cgroup(layout))
 
     async def _oci_runtime_for(self, layout: BundleLayout) -> OciRuntime:
-        """The one that a container was created by. Raises Unavailable where it is not there any more."""
+        """Return the OCI runtime that created the container. Raises Unavailable if it is no longer installed."""
         name = layout.runtime_name()
         if name in ("", self.oci.name):
             return self.oci

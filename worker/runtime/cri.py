@@ -1,6 +1,7 @@
-"""The CRI log format that conmon writes: "TIME STREAM FLAG text", where flag P is a part of a line and F its end.
+"""Parses, writes and seeks in conmon's CRI log format.
 
-Bytes in, whole lines out; and where in an open file certain lines begin. Which files, is logs.py's.
+Each record is "TIME STREAM FLAG text". Flag P marks a partial line and F the end of a line. worker/runtime/logs.py chooses the
+files.
 """
 
 from __future__ import annotations
@@ -10,30 +11,30 @@ from datetime import datetime
 
 from worker.runtime.base import LogLine
 
-MAX_LINE_SIZE = 1 << 20  # bytes; a longer line comes in several pieces without a newline
+MAX_LINE_SIZE = 1 << 20  # bytes; longer lines are split into parts without a newline
 _STREAM_NUMBERS = {b"stdout": 1, b"stderr": 2}
 _TAIL_BLOCK_SIZE = 256 * 1024
-_SAMPLE_SIZE = 64 * 1024  # bytes; more than one record has
-_BISECT_THRESHOLD = 256 * 1024  # bytes that are quicker read than searched
+_SAMPLE_SIZE = 64 * 1024  # bytes; larger than any record
+_BISECT_THRESHOLD = 256 * 1024  # bytes; below this, reading is faster than bisecting
 
 
 class CriParser:
-    """Joins the parts of lines, separately for each stream. A record that is no CRI (torn by a crash) is left out."""
+    """Joins partial records into lines, per stream. Malformed records, such as those truncated by a crash, are skipped."""
 
     def __init__(self) -> None:
         self._remainder = b""
-        self._partial_lines: dict[int, tuple[bytes, bytearray]] = {}  # stream → time, data so far
+        self._partial_lines: dict[int, tuple[bytes, bytearray]] = {}  # stream → timestamp, data so far
         self._cached_second = self._cached_utc_offset = b""
         self._cached_nanos = 0
 
     def feed(self, data: bytes) -> list[LogLine]:
-        """The lines that end in `data`."""
+        """Return the lines that `data` completes."""
         records = (self._remainder + data).split(b"\n")
         self._remainder = records.pop()
         return [line for record in records if (line := self._parse_record(record)) is not None]
 
     def flush(self) -> list[LogLine]:
-        """What is left of lines whose end was never written."""
+        """Return the buffered lines whose final record was never written."""
         parts, self._partial_lines = self._partial_lines, {}
         return [LogLine(self.parse_timestamp(time), stream, bytes(data)) for stream, (time, data) in parts.items()]
 
@@ -57,7 +58,7 @@ class CriParser:
         return LogLine(self.parse_timestamp(first), stream, bytes(joined))
 
     def parse_timestamp(self, time: bytes) -> int:
-        """Nanoseconds since the epoch of "2026-01-31T12:00:00.123456789+00:00"."""
+        """Convert a timestamp such as "2026-01-31T12:00:00.123456789+00:00" to nanoseconds since the epoch."""
         second, digits, offset = time[:19], time[20:29], time[29:]
         if second != self._cached_second or offset != self._cached_utc_offset:
             self._cached_second, self._cached_utc_offset = second, offset
@@ -69,7 +70,7 @@ class CriParser:
 
 
 def encode_cri_records(stream: int, data: bytes, at: datetime) -> bytes:
-    """What a stream said at a time (UTC), as conmon would have written it."""
+    """Encode a stream's output at time `at` (UTC) as conmon would."""
     name = next(name for name, number in _STREAM_NUMBERS.items() if number == stream)
     head = f"{at:%Y-%m-%dT%H:%M:%S.%f}000+00:00 ".encode() + name
     *whole, rest = data.split(b"\n")
@@ -79,13 +80,13 @@ def encode_cri_records(stream: int, data: bytes, at: datetime) -> bytes:
 
 
 def find_tail_offset(fd: int, lines: int) -> tuple[int, int]:
-    """Where the last `lines` lines of a file begin, and how many of them it does not have. Reads from the end only."""
+    """Return the offset of the last `lines` lines and the number of lines the file is short of. Reads backward from the end."""
     position, rest, found = os.fstat(fd).st_size, b"", 0
     while position > 0:
         step = min(_TAIL_BLOCK_SIZE, position)
         position -= step
         block = os.pread(fd, step, position) + rest
-        cut = block.find(b"\n") + 1 if position else 0  # a block's first record began in the block before
+        cut = block.find(b"\n") + 1 if position else 0  # the first record starts in the previous block
         end = position + len(block)
         for record in reversed(block[cut:].splitlines(keepends=True)):
             whole = _is_final_record(record)
@@ -103,15 +104,15 @@ def _is_final_record(record: bytes) -> bool:
 
 
 def has_record_before(fd: int, moment: int) -> bool:
-    """Whether the file's first record is older than `moment`, in nanoseconds since the epoch; an empty file's is not."""
+    """Return whether the first record is older than `moment` (nanoseconds since the epoch). False for an empty file."""
     first = _next_timestamp(fd, 0)
     return first is not None and first < moment
 
 
 def find_since_offset(fd: int, moment: int) -> int:
-    """Where a record begins, somewhat before the first one of `moment` or later: a line may have begun long before its last part.
+    """Bisect the time-ordered file for a record boundary shortly before the first record at or after `moment`.
 
-    Found by halves, since a file's lines are in order of time.
+    The margin covers lines that started long before their final part.
     """
     low, high = 0, os.fstat(fd).st_size
     while high - low > _BISECT_THRESHOLD:
@@ -126,7 +127,7 @@ def find_since_offset(fd: int, moment: int) -> int:
 
 
 def _next_timestamp(fd: int, position: int) -> int | None:
-    """Of the first whole record from there on; None where the next bytes have none."""
+    """Return the timestamp of the first whole record after `position`, or None if the sampled bytes contain none."""
     block = os.pread(fd, _SAMPLE_SIZE, position)
     begin = _next_record_offset(block) if position else 0
     for record in block[begin:].splitlines():

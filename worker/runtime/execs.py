@@ -1,4 +1,4 @@
-"""A further process in a running container: started through a conmon of its own, in a folder below the bundle."""
+"""Starts execs. Each has its own conmon and its own directory in the container's bundle."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from worker.runtime.streams import AttachSocket
 
 
 class ExecProcess:
-    """A started exec; `streams` were connected before its first byte. After `wait()` nothing of it is left."""
+    """Represents a started exec. `streams` are connected before it writes any output, and `wait()` removes its files."""
 
     def __init__(self, pid: int, streams: StdioStreams, layout: BundleLayout) -> None:
         self.pid = pid
@@ -33,11 +33,11 @@ class ExecProcess:
         return self._reap()
 
     def on_exit(self, callback: Callable[[int], None]) -> None:
-        """Call `callback` with the exit code when the process has ended, without a task that waits."""
+        """Call `callback` with the exit code when the process exits. Needs no asyncio task."""
         on_process_exit(self._layout.monitor_pid(), lambda: callback(self._reap()))
 
     def _reap(self) -> int:
-        """The exit code; 137 where the container was torn down around the process, and nobody could write one."""
+        """Remove the exec's files and return its exit code, or 137 if the container was torn down before one was written."""
         exit = self._layout.exit_status()
         shutil.rmtree(self._layout.folder, ignore_errors=True)
         return exit.code if exit else 128 + signal.SIGKILL
@@ -46,7 +46,7 @@ class ExecProcess:
         self._layout.resize(height, width)
 
     def hang_up(self) -> None:
-        """What a terminal that goes away says to its programs: the first one ends, and the kernel tells the others."""
+        """Send SIGHUP, as a closing terminal does. When the first process exits, the kernel signals the others."""
         with suppress(ProcessLookupError):
             os.kill(self.pid, signal.SIGHUP)
 
@@ -54,7 +54,7 @@ class ExecProcess:
 async def start_exec(
     monitors: ConmonLauncher, runtime: OciRuntime, container: BundleLayout, spec: ExecSpec
 ) -> ExecProcess:
-    """Start `spec` in the container. Raises what the runtime said (StartFailed for a program that is not there)."""
+    """Start `spec` in the container. Raises the runtime's error, such as StartFailed for a missing executable."""
     layout = BundleLayout(container.id, container.execs_dir / spec.id)
     layout.prepare()
     try:
@@ -74,7 +74,7 @@ async def _start(monitors: ConmonLauncher, runtime: OciRuntime, layout: BundleLa
     with SyncPipe() as sync, SyncPipe() as attach:
         go, write_go = os.pipe()
         try:
-            os.write(write_go, b"\0")  # conmon may fork
+            os.write(write_go, b"\0")  # let conmon fork
             pipes = {"_OCI_SYNCPIPE": sync.child_fd, "_OCI_ATTACHPIPE": attach.child_fd, "_OCI_STARTPIPE": go}
             await monitors.spawn(argv, pipes, layout.folder)
             sync.close_child_fd()
@@ -83,7 +83,7 @@ async def _start(monitors: ConmonLauncher, runtime: OciRuntime, layout: BundleLa
             streams = await AttachSocket.open(layout.attach_socket)
             if spec.owner is not None and (monitor := layout.monitor_pid()):
                 chown_pipes(monitor, spec.owner)
-            os.write(write_go, b"\0")  # the process may start
+            os.write(write_go, b"\0")  # let the process start
         finally:
             os.close(go)
             os.close(write_go)
@@ -92,7 +92,6 @@ async def _start(monitors: ConmonLauncher, runtime: OciRuntime, layout: BundleLa
         except BaseException as error:
             streams.close()
             if isinstance(error, ShoalError) and (reason := layout.last_runtime_error()):
-                raise translate_start_error(
-                    reason, EXEC_ERROR_PREFIX
-                ) from None  # a monitor that waits for a terminal ends without passing it on
+                # conmon drops this error while it waits for a terminal
+                raise translate_start_error(reason, EXEC_ERROR_PREFIX) from None
             raise

@@ -1,6 +1,6 @@
-"""What an OCI runtime's complaint means to the user: Docker's words and Docker's exit code.
+"""Translates OCI runtime errors into Docker's messages and exit codes.
 
-Clients decide by these words: `docker run` ends with 127 for "executable file not found", with 126 for "permission denied".
+Clients match on the text: `docker run` exits with 127 for "executable file not found" and with 126 for "permission denied".
 """
 
 from __future__ import annotations
@@ -11,14 +11,12 @@ from common.errors import InvalidArgument, ShoalError
 
 CREATE_ERROR_PREFIX = "failed to create task for container: OCI runtime create failed"
 EXEC_ERROR_PREFIX = "OCI runtime exec failed: exec failed: unable to start container process"
-_LOGRUS_ERROR = re.compile(r'level=error msg="((?:[^"\\]|\\.)*)"')  # how runc writes
+_LOGRUS_ERROR = re.compile(r'level=error msg="((?:[^"\\]|\\.)*)"')  # runc's log format
 _NOT_FOUND = re.compile(
     r"executable file [`'\"]?([^`'\"]*)[`'\"]? not found|exec: \"([^\"]*)\": executable file not found"
 )
 _NOT_EXECUTABLE = re.compile(r"the path `([^`]*)` (?:exists but it is not executable|is not a regular file)")
-_RUNC_PREFIX = re.compile(
-    r"^(?:runc \w+|exec) failed: unable to start container process: "
-)  # the prefix says it already
+_RUNC_PREFIX = re.compile(r"^(?:runc \w+|exec) failed: unable to start container process: ")  # repeats our prefix
 _NO_SUCH_FILE = re.compile(
     r"(?:open|exec|stat)[^:]*: no such file or directory|no such file or directory", re.IGNORECASE
 )
@@ -26,7 +24,7 @@ _DENIED = re.compile(r"permission denied|exec format error|is a directory|operat
 
 
 class StartFailed(InvalidArgument):
-    """The process could not be started, by the fault of what it was asked to run. `exit_code` as Docker records it."""
+    """Reports that the requested command could not be started. `exit_code` is the code that Docker records."""
 
     def __init__(self, message: str, exit_code: int) -> None:
         super().__init__(message)
@@ -34,7 +32,7 @@ class StartFailed(InvalidArgument):
 
 
 def translate_start_error(message: str, prefix: str = CREATE_ERROR_PREFIX) -> ShoalError:
-    """The error for what the runtime or the monitor said when a process could not be created."""
+    """Return the error to raise for a runtime or monitor message about a process that could not be created."""
     logged = _LOGRUS_ERROR.findall(message)
     text = (logged[-1].replace('\\"', '"') if logged else message).strip() or "the OCI runtime gave no reason"
     text = _RUNC_PREFIX.sub("", text)
@@ -52,7 +50,7 @@ def translate_start_error(message: str, prefix: str = CREATE_ERROR_PREFIX) -> Sh
 
 
 def _to_go_spelling(text: str) -> str:
-    """The system's messages in Go's spelling: crun says "No such file or directory"."""
+    """Rewrite crun's errno messages ("No such file or directory") in Go's lowercase spelling."""
     text = text.replace("open executable: Operation not permitted", "open executable: permission denied")
     for words in ("No such file or directory", "Permission denied", "Is a directory", "Exec format error"):
         text = text.replace(words, words.lower())

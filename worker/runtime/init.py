@@ -1,4 +1,4 @@
-"""The init process for containers with HostConfig.Init: a static binary from the distribution that reaps orphans."""
+"""Locates the init binary for HostConfig.Init: a static executable from the distribution that reaps orphans."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from pathlib import Path
 
 from common.errors import Unavailable
 
-INIT_MOUNT_PATH = "/sbin/docker-init"  # where it is mounted; run as [CONTAINER_PATH, "--", *args]
+INIT_MOUNT_PATH = "/sbin/docker-init"  # mount target; run as [INIT_MOUNT_PATH, "--", *args]
 _INIT_CANDIDATES = (
     "/usr/bin/catatonit",
     "/usr/bin/tini-static",
@@ -16,7 +16,7 @@ _INIT_CANDIDATES = (
 
 
 def find_init_binary() -> Path:
-    """The init's binary on this machine. Raises Unavailable where none is installed."""
+    """Return the host path of the init binary. Raises Unavailable if none is installed."""
     for candidate in map(Path, _INIT_CANDIDATES):
         if candidate.exists():
             return candidate

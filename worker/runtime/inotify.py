@@ -1,4 +1,4 @@
-"""Being told of changes in folders without asking again and again: one inotify instance for the whole daemon."""
+"""Watches directories through one inotify instance that the whole daemon shares."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from common import inotify, kernel_limits
 from common.errors import Unavailable
 
 Callback = Callable[[], None]
-_Watch = tuple[int, Callback]  # which events, whom to tell
+_Watch = tuple[int, Callback]  # event mask, callback
 
 
 class Inotify:
-    """Callbacks on changes of the files in folders. Works on the loop that called `start_up()`."""
+    """Runs callbacks when watched files change, on the event loop that called `start_up()`."""
 
     def __init__(self) -> None:
         self._fd = -1
         self._callbacks: dict[int, list[_Watch]] = {}
 
     def start_up(self) -> None:
-        """Raises Unavailable where the kernel gives root no more instances."""
+        """Open the instance. Raises Unavailable if root has reached its limit of inotify instances."""
         try:
             self._fd = inotify.open_instance()
         except OSError as error:
@@ -42,12 +42,14 @@ class Inotify:
             self._fd = -1
 
     def watch(self, folder: Path, callback: Callback, *, writes: bool = True) -> Callback:
-        """Call `callback` when a file appears in `folder` or, with `writes`, grows; the answer ends that. Raises OSError.
+        """Call `callback` when a file appears in `folder` or, with `writes`, is modified.
 
-        `folder` may be a file: then it is about that one's writes.
+        Return a function that cancels the watch.
+
+        If `folder` is a file, writes to that file are watched. Raises OSError.
         """
         mask = inotify.MOVED_TO | inotify.CREATE | (inotify.MODIFY if writes else 0)
-        # The kernel gives the same number to every watch of one folder, and would forget what the others want.
+        # All watches of a path share one descriptor. Without MASK_ADD, this mask would replace the others.
         number = inotify.add_watch(self._fd, folder, mask | inotify.MASK_ADD)
         watch = (mask, callback)
         self._callbacks.setdefault(number, []).append(watch)

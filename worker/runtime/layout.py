@@ -1,4 +1,4 @@
-"""The names of a container's run-time files: all that a monitor needs or leaves lies in the bundle folder."""
+"""Names a container's runtime files. Everything that its monitor reads or writes is in the bundle directory."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class _OciLinux(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class _OciConfig(msgspec.Struct, frozen=True):
-    """What is asked of a config.json. The rest, mostly seccomp's rules, is skipped."""
+    """Holds the fields read from config.json. The rest, mostly seccomp rules, is skipped."""
 
     linux: _OciLinux = _OciLinux()
     hooks: dict[str, object] = {}
@@ -30,9 +30,9 @@ class _OciConfig(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True)
 class BundleLayout:
-    """The files of one monitored process (a container, or an exec in a folder of its own) called `id`.
+    """Gives access to the files of one monitored process: a container, or an exec in its own directory.
 
-    One is made for each run: what it has read of the run's launch file and config.json, it does not read again.
+    Create one per run, because it caches what it reads from the launch file and config.json.
     """
 
     id: str
@@ -44,12 +44,12 @@ class BundleLayout:
 
     @property
     def launch_file(self) -> Path:
-        """What the container was created from, for the daemon after this one."""
+        """Return the path of the saved LaunchSpec, which a restarted daemon needs for recovery."""
         return self.folder / "launch.json"
 
     @property
     def launch_temp_file(self) -> Path:
-        """A launch file that is being written; a daemon that is killed then leaves it."""
+        """Return the temporary path of the launch file, which a killed daemon may leave behind."""
         return self.folder / "launch.new"
 
     @property
@@ -82,12 +82,12 @@ class BundleLayout:
 
     @property
     def control_fifo(self) -> Path:
-        """The FIFO of the monitor's commands: resize the terminal, reopen the log."""
+        """Return the path of the monitor's command FIFO (resize the terminal, reopen the log)."""
         return self.folder / "ctl"
 
     @property
     def runtime_log(self) -> Path:
-        """What the OCI runtime says of an exec, one JSON object a line."""
+        """Return the path of the OCI runtime's log for an exec, in JSON lines."""
         return self.folder / "runtime.log"
 
     @property
@@ -95,15 +95,15 @@ class BundleLayout:
         return self.folder / "execs"
 
     def prepare(self) -> None:
-        """Remove what an earlier run left, make the folders for the next one."""
+        """Remove the previous run's files and create the directories for the next run."""
         try:
             self.exit_dir.mkdir(parents=True)
-        except FileExistsError:  # the first thing of a run, and it stays
+        except FileExistsError:  # the first directory a run creates, and it is never removed
             self.clear()
         self.oom_dir.mkdir(exist_ok=True)
 
     def clear(self) -> None:
-        """Remove a run's files; the launch file last, since it says that there was a run."""
+        """Remove a run's files. The launch file goes last, because it marks that a run exists."""
         for path in (
             self.pid_file,
             self.monitor_pid_file,
@@ -129,7 +129,7 @@ class BundleLayout:
         )
 
     def runtime_name(self) -> str:
-        """The name of the container's OCI runtime; "" for the daemon's own."""
+        """Return the name of the container's OCI runtime, or "" for the daemon's default."""
         try:
             return self._cached_runtime_name
         except (OSError, msgspec.MsgspecError):
@@ -143,7 +143,7 @@ class BundleLayout:
         return _read_int(self.pid_file)
 
     def monitor_pid(self) -> int | None:
-        """The monitor's pid where it is alive and really this container's (a pid may be used again after a reboot)."""
+        """Return the monitor's pid if it is alive. Its command line is checked, because pids are reused after a reboot."""
         pid = _read_int(self.monitor_pid_file)
         if pid is None:
             return None
@@ -154,7 +154,7 @@ class BundleLayout:
         return pid if self.id.encode() in command.split(b"\0") else None
 
     def exit_status(self) -> ExitStatus | None:
-        """How the process ended, by the monitor's exit file; None while there is none."""
+        """Return the status in the monitor's exit file, or None if there is no such file yet."""
         code = _read_int(self.exit_file)
         if code is None:
             return None
@@ -162,13 +162,13 @@ class BundleLayout:
         return ExitStatus(code, at, self.oom_file.exists())
 
     def record_exit(self, code: int) -> None:
-        """Write the exit file in the monitor's place."""
+        """Write the exit file on behalf of the monitor."""
         temporary = self.exit_dir / "new"
         temporary.write_text(str(code))
         temporary.rename(self.exit_file)
 
     def last_runtime_error(self) -> str:
-        """The last thing that the OCI runtime said of an exec."""
+        """Return the last message that the OCI runtime logged for an exec, or ""."""
         try:
             lines = self.runtime_log.read_text(errors="replace").splitlines()
             return str(json.loads(lines[-1])["msg"])
@@ -176,7 +176,7 @@ class BundleLayout:
             return ""
 
     def cgroup_path(self) -> str:
-        """The container's cgroup as its config.json names it, below each hierarchy's mount; "" without a readable one."""
+        """Return the cgroup path from config.json, or "" if that file is unreadable."""
         return self._read_config().linux.cgroups_path
 
     def has_hooks(self) -> bool:
@@ -193,13 +193,13 @@ class BundleLayout:
         return msgspec.json.decode(self.config_file.read_bytes(), type=_OciConfig)
 
     def resize(self, height: int, width: int) -> None:
-        """Set the terminal's size in characters. Raises Conflict where the process has ended."""
+        """Set the terminal size in characters. Raises Conflict if the process has exited."""
         self.send_monitor_command(f"1 {height} {width}\n")
 
     def send_monitor_command(self, command: str) -> None:
-        """Send the monitor a command line. Raises Conflict where it is gone."""
+        """Write a command to the monitor's FIFO. Raises Conflict if the monitor has exited."""
         try:
-            if self.exit_status() is not None:  # a child of the monitor may hold the FIFO open for a moment
+            if self.exit_status() is not None:  # a child of the monitor may briefly keep the FIFO open
                 raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
             fd = os.open(self.control_fifo, os.O_WRONLY | os.O_NONBLOCK)
         except OSError as error:

@@ -1,6 +1,6 @@
-"""Reading a container's log: its file in CRI format and the rotated ones.
+"""Reads a container's CRI-format log, including its rotated files.
 
-Rotation (rotation.py) renames files: a reader goes by open descriptors and therefore loses nothing and repeats nothing.
+Rotation (worker/runtime/rotation.py) renames files. Readers hold open descriptors, so they neither lose nor repeat lines.
 """
 
 from __future__ import annotations
@@ -22,13 +22,15 @@ from worker.runtime.layout import BundleLayout
 from worker.runtime.rotation import log_paths_newest_first, rotated_path
 from worker.runtime.successor import get_inode as inode_of
 
-_READ_BUDGET = 256 * 1024  # bytes read at once, by one reader; many share them
+_READ_BUDGET = 256 * 1024  # bytes per read, divided among the active readers
 _MIN_READ_SIZE = 8 * 1024
 
 
 class LogReadScheduler:
-    """All readers of logs take turns, one read in each round of the event loop: however many there are, other work goes on between
-    two of them, and what they hold until their clients take it stays as much."""
+    """Limits all log readers together to one read per event loop iteration.
+
+    Other tasks run between reads, and the readers share one buffer budget, however many there are.
+    """
 
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
@@ -43,7 +45,7 @@ class LogReadScheduler:
             self._readers -= 1
 
     async def read(self, files: _OpenLogFiles, parser: CriParser) -> list[LogLine] | None:
-        """The next lines; None where there is nothing more now."""
+        """Return the next lines, or None if no data is available now."""
         async with self._lock:
             data = files.read(max(_READ_BUDGET // self._readers, _MIN_READ_SIZE))
             lines = parser.feed(data) if data else None
@@ -55,13 +57,16 @@ RunIteratorFactory = Callable[[], AsyncGenerator[None, None]]
 
 
 async def current_run_only() -> AsyncGenerator[None, None]:
-    """The present one alone."""
+    """Yield once, so that following stops when the current run ends."""
     yield
 
 
 class ContainerLog:
-    """Implements worker.runtime.base.LogReader. `layout` is the running container's, None where it does not run. Following ends with each
-    of `runs` that ends last: by itself, with the present one."""
+    """Implements worker.runtime.base.LogReader.
+
+    `layout` returns the container's BundleLayout, or None if it is not running. `runs` yields once for each run to follow; by
+    default only the current one.
+    """
 
     def __init__(
         self,
@@ -92,14 +97,14 @@ class ContainerLog:
     async def read_batches(
         self, *, follow: bool = False, tail: int = -1, since: int | None = None, until: int | None = None
     ) -> AsyncIterator[list[LogLine]]:
-        """The same in lists of what is there at a time; `since` and `until` in nanoseconds since the epoch, inclusive."""
+        """Yield the lines in batches as they become available. `since` and `until` are inclusive, in nanoseconds since the epoch."""
         with self._scheduler.register_reader(), _OpenLogFiles(self._path) as files:
             if files.has_compressed_files():
-                await asyncio.to_thread(files.open, tail, since)  # to expand them takes a while
+                await asyncio.to_thread(files.open, tail, since)  # decompression is slow
             else:
                 files.open(tail, since)
             if not follow and until is None:
-                until = time.time_ns()  # a container that writes faster than we read must not keep us for ever
+                until = time.time_ns()  # terminate even if the container writes faster than we read
             async with aclosing(self._runs()) as runs:
                 async for _ in runs:
                     async for lines in self._read_run(files, follow, until):
@@ -110,7 +115,7 @@ class ContainerLog:
                         return
 
     async def _read_run(self, files: _OpenLogFiles, follow: bool, until: int | None) -> AsyncIterator[list[LogLine]]:
-        """What is there, and with `follow` all that comes until the run ends, or the moment has come."""
+        """Yield the existing lines and, with `follow`, new ones until the run ends or `until` is reached."""
         parser = CriParser()
         with self._watch_changes(follow, until) as changes:
             last = False
@@ -122,7 +127,7 @@ class ContainerLog:
 
     @contextmanager
     def _watch_changes(self, follow: bool, until: int | None) -> Iterator[_ChangeWaiter]:
-        """What to wait for between reads; nothing where the container does not run."""
+        """Yield a waiter for new log data. It never waits unless `follow` is set and the container is running."""
         changes = _ChangeWaiter(until)
         layout = self._layout() if follow else None
         monitor = layout.monitor_pid() if layout else None
@@ -133,7 +138,7 @@ class ContainerLog:
 
 
 class _ChangeWaiter:
-    """Says when there may be something new to read, and when nothing more can come."""
+    """Signals when a log may have new data and when no more can arrive."""
 
     def __init__(self, until: int | None) -> None:
         self.event = asyncio.Event()
@@ -142,7 +147,7 @@ class _ChangeWaiter:
         self._following = False
 
     def watch_monitor_exit(self, monitor: int, stack: ExitStack) -> bool:
-        """Stop following when this process ends. False where it has ended already."""
+        """Stop following when the monitor exits. Return False if it already has."""
         try:
             fd = os.pidfd_open(monitor)
         except ProcessLookupError:
@@ -160,7 +165,7 @@ class _ChangeWaiter:
         self.event.set()
 
     async def wait_for_change(self) -> bool:
-        """Wait for a change; False where the read that comes now is the last one."""
+        """Wait for a change. Return False if the next read is the last one."""
         if self._following:
             remaining = None if self._until is None else self._until / 1e9 - time.time()
             if not await wait_event(remaining, self.event):
@@ -170,12 +175,12 @@ class _ChangeWaiter:
 
 
 class _OpenLogFiles:
-    """The open files of one log, oldest first. An open file's inode cannot be given to another: it tells files apart."""
+    """Holds the open files of one log, oldest first. Inodes identify them, since an open file's inode cannot be reused."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._files: list[tuple[int, int]] = []  # (inode, descriptor)
-        self._current = 0  # index of the file that is being read
+        self._current = 0  # index of the file being read
 
     def __enter__(self) -> _OpenLogFiles:
         return self
@@ -185,7 +190,7 @@ class _OpenLogFiles:
             os.close(fd)
 
     def has_compressed_files(self) -> bool:
-        """Whether there is a compressed file among those to be opened."""
+        """Return whether the newest rotated file is compressed."""
         try:
             with rotated_path(self._path, 1).open("rb") as file:
                 return is_compressed(file.fileno())
@@ -193,8 +198,10 @@ class _OpenLogFiles:
             return False
 
     def open(self, lines: int, since: int | None) -> None:
-        """Open what is there, and go to where the last `lines` lines begin (-1: to somewhat before the moment `since`, or to the
-        very beginning)."""
+        """Open the files and seek to the last `lines` lines.
+
+        If `lines` is -1, seek to shortly before `since`, or to the start if `since` is None.
+        """
         self._refresh()
         if lines < 0 and since is not None:
             self._seek_to_time(since)
@@ -216,17 +223,17 @@ class _OpenLogFiles:
                 return
 
     def read(self, most: int) -> bytes:
-        """The next bytes, b"" where there are none now."""
+        """Return the next bytes, or b"" if none are available now."""
         while True:
             self._refresh()
-            # Looked for newer files first: what comes from this one now is all there is before theirs.
+            # Newer files were opened first, so reaching EOF here means that this file is complete.
             data = _read_or_rewind(self._files[self._current][1], most) if self._files else b""
             if data or self._current + 1 >= len(self._files):
                 return data
             self._current += 1
 
     def _refresh(self) -> None:
-        """Open files that are new; close those that were rotated away and are read."""
+        """Open new files, and close those that have been read and rotated out."""
         if self._files and self._files[-1][0] == inode_of(self._path):
             return
         known = {inode for inode, _ in self._files}
@@ -247,7 +254,7 @@ class _OpenLogFiles:
         self._close_rotated_out(listed)
 
     def _is_compressed_duplicate(self, fd: int) -> bool:
-        """It is compressed, and older than what is open: it was read before."""
+        """Return whether `fd` is the compressed version of a file that was opened earlier."""
         return bool(self._files) and is_compressed(fd) and first_timestamp(fd) <= first_timestamp(self._files[-1][1])
 
     def _close_rotated_out(self, listed: set[int]) -> None:
@@ -257,7 +264,7 @@ class _OpenLogFiles:
 
 
 def _read_or_rewind(fd: int, most: int) -> bytes:
-    """The next bytes of a file; its first ones where somebody has emptied it, as logrotate's copytruncate does."""
+    """Read the next bytes. Restart from the beginning if the file was truncated, as by logrotate's copytruncate."""
     data = os.read(fd, most)
     if not data and os.lseek(fd, 0, os.SEEK_CUR) > os.fstat(fd).st_size:
         os.lseek(fd, 0, os.SEEK_SET)

@@ -1,6 +1,6 @@
-"""Starting conmon, the monitor of one process: its command line, its environment and what it says on the sync pipe.
+"""Starts conmon, the per-process monitor, and reads its reports from the sync pipe.
 
-conmon forks twice and lives on by itself: it is no child of the daemon, and nothing here ever kills it on shutdown.
+conmon double-forks, so it is not a child of the daemon and keeps running when the daemon shuts down.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ from worker.runtime.nothing import open_private_null
 from worker.runtime.oci import OciRuntime
 from worker.runtime.process import program_version, run_process, wait_readable
 
-SYNC_TIMEOUT = 60.0  # seconds until a runtime that says nothing counts as stuck
+SYNC_TIMEOUT = 60.0  # seconds until a silent runtime is considered stuck
 _REDIRECT_STDIN = 'exec "$0" "$@" <"/proc/self/fd/$NOTHING"'
 _REDIRECT_STDOUT = ' >"/proc/self/fd/$NOTHING"'
 
 
 class ConmonLauncher:
-    """Makes conmon processes. `start_up()` first."""
+    """Launches conmon processes. Call `start_up()` first."""
 
     def __init__(self, settings: Settings) -> None:
         self._configured_binary = settings.conmon
         self._binary = settings.conmon
 
     async def start_up(self) -> None:
-        """Raises Unavailable where conmon cannot be run."""
+        """Locate conmon. Raises Unavailable if it cannot be run."""
         found = shutil.which(self._configured_binary)
         if found is None:
             raise Unavailable(f"no {self._configured_binary!r} on this machine: install conmon or set --conmon")
@@ -55,7 +55,7 @@ class ConmonLauncher:
         tty: bool,
         stdin: bool,
     ) -> list[str]:
-        """What a container and an exec have in common; `id` is the container's, `program` begins the runtime's command line."""
+        """Return the conmon arguments common to containers and execs. `id` is the container ID; `program` starts the runtime's command."""
         argv = [self._binary, "--api-version", "1", "--cid", id, "--cuuid", id, "--name", id, "--full-attach"]
         argv += ["--bundle", str(layout.folder)]
         argv += ["--socket-dir-path", str(layout.folder), "--exit-dir", str(layout.exit_dir)]
@@ -67,15 +67,15 @@ class ConmonLauncher:
         return argv + ["--terminal"] * tty + ["--stdin"] * stdin
 
     async def create(self, runtime: OciRuntime, launch: LaunchSpec, layout: BundleLayout, log: Path | None) -> int:
-        """Start the monitor of a new container, whose process waits to be started; return that one's pid."""
+        """Start the monitor of a new container and return the pid of the created, not yet started, container process."""
         async with runtime.create_command() as program:
             return await self._create(runtime, program, launch, layout, log)
 
     async def _create(
         self, runtime: OciRuntime, program: Sequence[str], launch: LaunchSpec, layout: BundleLayout, log: Path | None
     ) -> int:
-        # crun puts a new container's own null device in the place of the machine's, which changes its owner only for another user than
-        # root. So most containers need no shell before it, which is a thirtieth of a start.
+        # crun replaces the host's /dev/null with the container's own, and changes its owner only for non-root users. Most
+        # containers can therefore skip the shell wrapper, which costs about 3% of a start.
         if launch.tty or not (launch.machines_root and runtime.is_crun):
             program = wrap_with_private_null(program, tty=launch.tty, stdin=launch.stdin)
         argv = self.build_argv(runtime, program, launch.id, layout, log, tty=launch.tty, stdin=launch.stdin)
@@ -92,9 +92,10 @@ class ConmonLauncher:
     async def spawn(
         self, argv: Sequence[str], pipes: dict[str, int], folder: Path, *, machines_dev: bool = False
     ) -> None:
-        """Start conmon, which inherits `pipes` by the names of its environment variables; return when it is on its own.
+        """Start conmon and return once it has detached.
 
-        It drops files of its own (`oom`) where it stands: in `folder`.
+        `pipes` maps environment variable names to the descriptors it inherits. It runs in `folder`, because it writes files such
+        as `oom` to its working directory.
         """
         with ExitStack() as stack:
             files = dict(pipes)
@@ -107,12 +108,15 @@ class ConmonLauncher:
 
 
 def wrap_with_private_null(program: Sequence[str], *, tty: bool, stdin: bool) -> Sequence[str]:
-    """conmon opens the machine's /dev/null where there is no input, and for a terminal also as output: this begins with other streams."""
+    """Wrap `program` in a shell that redirects its streams away from the host's /dev/null.
+
+    conmon opens that device as stdin if there is no input, and also as stdout if there is a terminal.
+    """
     return ["/bin/sh", "-c", _REDIRECT_STDIN + _REDIRECT_STDOUT * tty, *program] if tty or not stdin else program
 
 
 class SyncPipe:
-    """A pipe on which conmon writes JSON lines; two may arrive at once. `inner` is conmon's end."""
+    """Receives JSON lines from conmon, possibly several in one read. `child_fd` is conmon's end of the pipe."""
 
     def __init__(self) -> None:
         self._read_fd, self.child_fd = os.pipe()
@@ -127,7 +131,7 @@ class SyncPipe:
         self.close()
 
     async def read_message(self, timeout: float | None = SYNC_TIMEOUT) -> dict[str, Any]:
-        """The next line. Raises ShoalError where conmon ends or takes too long."""
+        """Return the next message. Raises ShoalError if conmon exits or times out."""
         try:
             async with asyncio.timeout(timeout):
                 while b"\n" not in self._buffer:
@@ -156,7 +160,7 @@ class SyncPipe:
 
 
 def parse_reported_pid(line: dict[str, Any], failure: str = CREATE_ERROR_PREFIX) -> int:
-    """The pid that conmon reports. Raises what its message means where it reports a failure."""
+    """Return the pid in a conmon message. Raises the translated error if the message reports a failure."""
     pid = int(line.get("data", line.get("pid", -1)))
     if pid <= 0:
         raise translate_start_error(str(line.get("message", "")), failure)

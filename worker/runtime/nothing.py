@@ -1,7 +1,7 @@
-"""What containers' processes read that nobody gives any input: a null device of their own.
+"""Provides a private null device as stdin for container processes that have no input.
 
-The machine's must not be among their streams. crun before 1.24 gives these to the process's user, who could then lock the device for
-the whole machine.
+The host's /dev/null must not be one of their streams: crun before 1.24 chowns the streams to the process's user, who could then
+make the device unusable for the whole host.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _log = structlog.get_logger()
 
 @contextmanager
 def open_private_null(*, pipe: bool = False) -> Iterator[int]:
-    """A descriptor of a new device; with `pipe` of a pipe that has ended."""
+    """Yield a descriptor for a new null device or, with `pipe`, for a pipe at EOF."""
     file = _open_eof_pipe() if pipe else _open_null_device()
     try:
         yield file
@@ -57,7 +57,7 @@ def _tmpfs_root() -> int:
 
 
 def restore_devnull_owner(device: Path = HOST_DEVNULL) -> None:
-    """Earlier releases let containers' users have the machine's null device."""
+    """Give the host's /dev/null back to root. Earlier releases let container users take ownership of it."""
     found = device.stat()
     if found.st_rdev == _NULL_DEVICE_NUMBER and (found.st_uid, found.st_gid) != (0, 0):
         os.chown(device, 0, 0)

@@ -1,6 +1,6 @@
-"""The command line of the OCI runtime: crun, runc or another one with runc's grammar.
+"""Wraps the command line of an OCI runtime: crun, runc or another runc-compatible one.
 
-Knows which binary it is and where its state lies; knows nothing of monitors and bundles.
+This module knows the binary and its state directory, but nothing about monitors or bundle contents.
 """
 
 from __future__ import annotations
@@ -19,26 +19,27 @@ from worker.runtime import workaround
 from worker.runtime.process import ProcessResult, program_version, run_process
 from worker.runtime.sealed import SealedBinary, try_seal_binary
 
+# selectable if installed, whatever the daemon's default is
 _KNOWN_RUNTIMES = (
     "crun",
     "runc",
-)  # whatever the daemon's own is, containers may ask for these where they are installed
+)
 
 
 def available_runtimes(settings: Settings) -> dict[str, str]:
-    """Path by name of the runtimes that containers can have, the daemon's own first."""
+    """Return the paths of the available runtimes by name, with the daemon's default first."""
     found = {Path(settings.runtime).name: shutil.which(settings.runtime) or settings.runtime}
     others = {name: path for name in _KNOWN_RUNTIMES if name not in found and (path := shutil.which(name))}
     return found | others
 
 
 def has_runtime(settings: Settings, name: str) -> bool:
-    """Whether it is among them. The usual answer needs no search of the PATH."""
+    """Return whether the named runtime is available. The default runtime needs no PATH search."""
     return name == Path(settings.runtime).name or name in available_runtimes(settings)
 
 
 class OciRuntime:
-    """One OCI runtime: a name or a path. `start_up()` finds the binary and what it is; nothing else works before that."""
+    """Runs one OCI runtime, given by name or path. Call `start_up()` first."""
 
     def __init__(self, settings: Settings, program: str) -> None:
         self._configured_program = program
@@ -52,7 +53,7 @@ class OciRuntime:
         self.version = ""
 
     async def start_up(self) -> None:
-        """Raises Unavailable where the runtime cannot be run."""
+        """Locate and identify the binary. Raises Unavailable if it cannot be run."""
         found = shutil.which(self._configured_program)
         if found is None:
             raise Unavailable(
@@ -62,7 +63,7 @@ class OciRuntime:
         self._program = Path(found)
         self._sealed_binary = try_seal_binary(self._program, self._state_dir / "sealed")
         self.version = await program_version(str(self.binary))
-        if not self.version and self._sealed_binary:  # a policy of this machine runs no programs from memory
+        if not self.version and self._sealed_binary:  # host policy forbids executing from memory
             self.close()
             self.version = await program_version(found)
         if not self.version:
@@ -71,24 +72,26 @@ class OciRuntime:
         self._needs_hybrid_workaround = self.is_crun and workaround.is_workaround_needed()
 
     def close(self) -> None:
-        """Give back what is kept for fast calls."""
+        """Release the sealed in-memory copy of the binary."""
         if self._sealed_binary:
             self._sealed_binary.close()
             self._sealed_binary = None
 
     @property
     def binary(self) -> Path:
-        """What to run: the program that is installed now."""
+        """Return the path that executes the currently installed version of the runtime."""
         if self._sealed_binary:
-            with suppress(OSError):  # an upgrade is under way
+            with suppress(OSError):  # a package upgrade is in progress
                 self._sealed_binary.refresh()
             return self._sealed_binary.path
         return self._program
 
     @asynccontextmanager
     async def create_command(self) -> AsyncIterator[list[str]]:
-        """How the command line begins that makes a container: the same, with a work-around where crun needs it. It has to have begun
-        its work when the block ends."""
+        """Yield the command prefix for creating a container, with the hybrid cgroup workaround if crun needs it.
+
+        The command must have started before the block exits.
+        """
         if self._needs_hybrid_workaround:
             async with workaround.hide_v2_controllers() as before:
                 yield [*before, str(self.binary)]
@@ -97,32 +100,35 @@ class OciRuntime:
 
     @property
     def global_args(self) -> list[str]:
-        """What comes before the command; conmon passes the same on."""
+        """Return the options that precede the subcommand. conmon passes the same ones."""
         manager = ["--cgroup-manager=cgroupfs"] if self.is_crun else []
         return [f"--root={self.root}", *manager]
 
     async def run_unchecked(self, *args: str) -> ProcessResult:
-        """Run a command; failures come back as a result."""
+        """Run a subcommand and return its result, even if it fails."""
         return await run_process([str(self.binary), *self.global_args, *args])
 
     async def run_checked(self, *args: str) -> None:
-        """Run a command. Raises ShoalError with what the runtime said."""
+        """Run a subcommand. Raises ShoalError with the runtime's message if it fails."""
         _check_result(args[0], await self.run_unchecked(*args))
 
     async def create(self, id: str, bundle: str) -> None:
-        """Create a container without a monitor; it may fail."""
+        """Create a container without a monitor, ignoring failure."""
         async with self.create_command() as program:
             await run_process([*program, *self.global_args, "create", "--bundle", bundle, id])
 
     async def start(self, id: str, *, hooks: bool) -> None:
-        """Let a created container's process run. `hooks`: its bundle has some, which only the runtime can run."""
+        """Start a created container. Set `hooks` if its bundle has OCI hooks, which only the runtime can run."""
         if hooks or not self.is_crun or not self._start_via_fifo(id):
             await self.run_checked("start", id)
 
     def _start_via_fifo(self, id: str) -> bool:
-        """What `crun start` does, without a process for it, which is a tenth of a container's start. False where nobody waits.
+        """Do what `crun start` does without spawning it, saving a tenth of a container start.
 
-        The byte comes first: after a kill between the two steps the container counts as half started, and does not wait for ever.
+        Return False if no process is waiting.
+
+        The byte is written before the FIFO is unlinked, so a crash in between leaves the container half started instead of
+        blocked forever.
         """
         fifo = self.root / id / "exec.fifo"
         try:
@@ -134,7 +140,7 @@ class OciRuntime:
         return True
 
     async def is_started(self, id: str) -> bool:
-        """Whether the container runs or is paused: it was created, and then started."""
+        """Return whether the container is running or paused, as opposed to only created."""
         result = await self.run_unchecked("state", id)
         return result.code == 0 and json.loads(result.stdout).get("status") in ("running", "paused")
 
@@ -153,17 +159,17 @@ class OciRuntime:
             _check_result("update", await run_process(argv, pass_fds=(file.fileno(),)))
 
     async def delete(self, id: str) -> None:
-        """Kill and forget a container; one that the runtime does not know is no error."""
+        """Kill and delete a container. An unknown container is ignored."""
         if os.path.lexists(self.root / id):
             await self.run_checked("delete", "--force", id)
 
     def remove_state_dir(self, id: str) -> None:
-        """Remove what is left of a container's state when `delete` could not. Its processes must be gone."""
+        """Remove the state that `delete` left behind. The container's processes must have exited."""
         shutil.rmtree(self.root / id, ignore_errors=True)
 
 
 def _check_result(command: str, result: ProcessResult) -> None:
-    """Raises Conflict where the process has just ended, ShoalError for all else."""
+    """Raise if the command failed: Conflict if the process has just exited, otherwise ShoalError."""
     if result.code:
         text = _error_text(result)
         raise (Conflict if "not running" in text else ShoalError)(f"OCI runtime {command} failed: {text}")

@@ -1,7 +1,7 @@
-"""Short helper processes (OCI runtime, ps) and waiting for processes that are not our children.
+"""Runs short-lived helper processes (the OCI runtime, ps) and waits for processes that are not our children.
 
-Spawning goes through vfork with output into memory files: no pipe can fill up, no thread waits, and a large daemon's
-page tables are not copied. What is run, and why, is the callers' business.
+Helpers are spawned with vfork and write to memfds, so no pipe can fill up, no thread waits, and the daemon's page tables are not
+copied.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 
 class ProcessResult(NamedTuple):
-    """`code` is negative for a death by signal, as in subprocess."""
+    """Holds a process's exit code and output. As in subprocess, `code` is negative if a signal killed it."""
 
     code: int
     stdout: bytes
@@ -26,7 +26,7 @@ class ProcessResult(NamedTuple):
 
 
 def chown_pipes(pid: int, owner: tuple[int, int]) -> None:
-    """Give a process's pipes to a user who may want to open them by name (/dev/stdout)."""
+    """Change the owner of a process's pipes, so that its user can reopen them by path (/dev/stdout)."""
     for path in Path(f"/proc/{pid}/fd").iterdir():
         with suppress(FileNotFoundError):
             if path.is_fifo():
@@ -40,7 +40,7 @@ async def run_process(
     pass_fds: Sequence[int] = (),
     cwd: Path | None = None,
 ) -> ProcessResult:
-    """Run `argv` to its end in a session of its own; a cancelled caller kills it."""
+    """Run `argv` to completion in a new session. Cancellation kills it."""
     with FileIO(os.memfd_create("out")) as out, FileIO(os.memfd_create("err")) as err:
         child = subprocess.Popen(  # noqa: ASYNC220 - vfork and exec: under 1 ms
             argv,
@@ -65,7 +65,7 @@ async def run_process(
 
 
 async def program_version(program: str) -> str:
-    """The first line of `program --version`; empty where it cannot be run or says nothing."""
+    """Return the first line of `program --version`, or "" if it fails or prints nothing."""
     try:
         result = await run_process([program, "--version"])
     except OSError:
@@ -74,7 +74,7 @@ async def program_version(program: str) -> str:
 
 
 async def wait_for_exit(pid: int) -> None:
-    """Wait until the process is gone; any process, not only a child. Returns at once where there is none."""
+    """Wait for any process, not only a child, to exit. Return immediately if it does not exist."""
     try:
         fd = os.pidfd_open(pid)
     except ProcessLookupError:
@@ -86,7 +86,7 @@ async def wait_for_exit(pid: int) -> None:
 
 
 def on_process_exit(pid: int | None, callback: Callable[[], None]) -> None:
-    """Call `callback` once, when the process is gone (None: it is). Needs no task."""
+    """Call `callback` once when the process exits; a `pid` of None means that it already has. Needs no asyncio task."""
     loop = asyncio.get_running_loop()
     try:
         fd = os.pidfd_open(pid) if pid is not None else -1
@@ -105,7 +105,6 @@ def on_process_exit(pid: int | None, callback: Callable[[], None]) -> None:
 
 
 async def wait_readable(fd: int) -> None:
-    """Wait until `fd` can be read."""
     loop = asyncio.get_running_loop()
     ready: asyncio.Future[None] = loop.create_future()
     loop.add_reader(fd, lambda: None if ready.done() else ready.set_result(None))

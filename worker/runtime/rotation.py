@@ -1,8 +1,10 @@
-"""Rotating the logs of running containers: log becomes log.1, log.1 becomes log.2, and so on.
+"""Rotates the logs of running containers: log becomes log.1, log.1 becomes log.2, and so on.
 
-conmon itself begins a new file when the log has reached its size, whether a daemon runs or not. successor.py makes it wait until the
-full one is kept. Where that cannot be, as with containers of earlier releases, what is to be kept has a second name, log.0, from the
-beginning; when log is a new file, log.0 moves on to log.1. Whoever then fills several files before the daemon looks loses some.
+conmon starts a new file when the log reaches its size limit, with or without a daemon. worker/runtime/successor.py blocks it
+until the daemon has preserved the full file.
+
+If that is not possible, as for containers of earlier releases, the log is hard-linked as log.0 from the start, and log.0 becomes
+log.1 once log is a new file. This fallback loses data if a container fills several files before the daemon notices.
 """
 
 from __future__ import annotations
@@ -21,12 +23,12 @@ from worker.runtime.compressed import LogCompressor
 from worker.runtime.inotify import Inotify
 from worker.runtime.successor import LEASE_BREAK_SIGNAL, LogHandoff, get_inode, link_atomically
 
-_RETRY_DELAY = 10.0  # seconds until what failed is tried again
+_RETRY_DELAY = 10.0  # seconds
 log = structlog.get_logger()
 
 
 class LogRotator:
-    """Keeps the rotated files of the logs it was given. `start_up()` on the main thread: signals tell of full logs."""
+    """Rotates the registered logs. Call `start_up()` on the main thread, because a signal announces a full log."""
 
     def __init__(self, inotify: Inotify) -> None:
         self._inotify = inotify
@@ -40,20 +42,20 @@ class LogRotator:
             log.rotate_if_full()
 
     def prepare(self, launch: LaunchSpec) -> Path | None:
-        """What the monitor of a new container is to take for its log."""
+        """Return the log path to pass to a new container's monitor."""
         if launch.log is None or not _should_rotate(launch):
             return launch.log
         return _RotatingLog(launch.log, launch).prepare()
 
     def add(self, launch: LaunchSpec) -> None:
-        """Look after a created container's log, where it has a limit and more than one file."""
+        """Start rotating a created container's log, if it has a size limit and more than one file."""
         self.remove(launch.id)
         if launch.log is not None and _should_rotate(launch):
             self._logs[launch.id] = log = _RotatingLog(launch.log, launch)
             log.start(self._inotify)
 
     def remove(self, id: str) -> None:
-        """Idempotent."""
+        """Stop rotating a container's log. Idempotent."""
         if log := self._logs.pop(id, None):
             log.stop()
 
@@ -68,8 +70,6 @@ def _should_rotate(launch: LaunchSpec) -> bool:
 
 
 class _RotatingLog:
-    """One log that rotates."""
-
     def __init__(self, path: Path, launch: LaunchSpec) -> None:
         self._path = path
         self._max_files = launch.log_max_files
@@ -84,7 +84,7 @@ class _RotatingLog:
     def prepare(self) -> Path:
         if not self._handoff.prepare():
             return self._path
-        rotated_path(self._path, 0).unlink(missing_ok=True)  # of an earlier release
+        rotated_path(self._path, 0).unlink(missing_ok=True)  # left by an earlier release
         return self._handoff.monitor_log_path
 
     def start(self, inotify: Inotify) -> None:
@@ -99,7 +99,7 @@ class _RotatingLog:
             self._run_or_retry(self._handoff.rotate)
 
     def _run_or_retry(self, turn: Callable[[], None]) -> None:
-        """The container must not wait for a disk that is full."""
+        """Run a rotation step. On failure, unblock the monitor and retry later, so that a full disk does not stall the container."""
         try:
             turn()
         except OSError as error:
@@ -112,7 +112,7 @@ class _RotatingLog:
 
     def _preserve_full_log(self) -> None:
         _shift_files(self._rotated_paths())
-        with suppress(FileNotFoundError):  # somebody removed it
+        with suppress(FileNotFoundError):  # the log was deleted externally
             link_atomically(self._path, rotated_path(self._path, 1))
 
     def _rotate_by_hard_link(self) -> None:
@@ -134,7 +134,7 @@ class _RotatingLog:
 
 
 def rotate_by_hard_link(log: Path, files: int) -> None:
-    """Where `log` is another file than its second name, move that one on and give `log` a new one. Idempotent."""
+    """If `log` is no longer the same file as log.0, rotate the numbered files and link `log` as log.0. Idempotent."""
     second = rotated_path(log, 0)
     if get_inode(log) in (None, get_inode(second)):
         return
@@ -144,14 +144,14 @@ def rotate_by_hard_link(log: Path, files: int) -> None:
 
 
 def _shift_files(names: Sequence[Path]) -> None:
-    """Each file gets the next one's name; the last one is dropped."""
+    """Rename each file to the next name in `names`, overwriting the last one."""
     for older, newer in itertools.pairwise(reversed(names)):
         with suppress(FileNotFoundError):
             os.rename(newer, older)
 
 
 def log_paths_newest_first(log: Path) -> Iterator[Path]:
-    """The names under which a log's files may be; two may be the same file."""
+    """Yield the possible paths of a log's files, newest first. Two paths may refer to the same file."""
     yield log
     yield rotated_path(log, 0)
     for number in itertools.count(1):

@@ -1,7 +1,7 @@
-"""crun's program in memory, sealed against changes: a call takes half the time from there.
+"""Keeps a sealed in-memory copy of the crun binary, which halves the time of each call.
 
-crun keeps containers from changing its program on the machine: every call mounts it read-only below /tmp and starts once more from
-there, unless it runs from a sealed file already. This is that file, for all calls of one daemon.
+To protect its binary from containers, crun mounts it read-only under /tmp and re-executes itself on every call, unless it already
+runs from a sealed file. All calls of one daemon share this copy.
 """
 
 from __future__ import annotations
@@ -12,15 +12,15 @@ from pathlib import Path
 
 from worker.runtime import selinux
 
-_SEALS = F_SEAL_SEAL | F_SEAL_SHRINK | F_SEAL_GROW | F_SEAL_WRITE  # crun wants exactly these
-_MFD_EXEC = 0x10  # MFD_EXEC, which kernels before 6.3 do not know
+_SEALS = F_SEAL_SEAL | F_SEAL_SHRINK | F_SEAL_GROW | F_SEAL_WRITE  # crun requires exactly these
+_MFD_EXEC = 0x10  # unknown to kernels before 6.3
 
 
 class SealedBinary:
-    """Of `program`, to be run by the link `path`, which has the program's name. It lasts as long as the daemon."""
+    """Holds a sealed copy of `program` for the daemon's lifetime. Execute it through `path`, a symlink with the program's name."""
 
     def __init__(self, program: Path, folder: Path) -> None:
-        """Raises OSError where the machine allows no such file."""
+        """Create the copy. Raises OSError if the host does not allow it."""
         self.path = folder / program.name
         self._program = program
         folder.mkdir(mode=0o700, exist_ok=True)
@@ -29,10 +29,10 @@ class SealedBinary:
         self._update_symlink()
 
     def refresh(self) -> None:
-        """Make `path` right again, also where an upgrade has replaced the program. Raises OSError."""
+        """Repair the `path` symlink, and copy the program again if an upgrade has replaced it. Raises OSError."""
         if (mark := _fingerprint(self._program)) != self._source_fingerprint:
             file = _copy_to_memfd(self._program)
-            os.dup2(file, self._memfd, inheritable=False)  # the link is right at any time
+            os.dup2(file, self._memfd, inheritable=False)  # atomic, so the symlink stays valid
             os.close(file)
             self._source_fingerprint = mark
         self._update_symlink()
@@ -49,7 +49,7 @@ class SealedBinary:
 
 
 def try_seal_binary(program: Path, folder: Path) -> SealedBinary | None:
-    """A copy of crun; None for other programs, and where SELinux's policy knows programs by their files' labels."""
+    """Return a sealed copy of crun, or None for other programs and under SELinux, which identifies programs by file label."""
     if program.name != "crun" or selinux.is_supported():
         return None
     try:

@@ -1,7 +1,7 @@
-"""Seccomp profiles: Docker's format resolved to OCI's linux.seccomp, and Docker's default list (seccomp.json).
+"""Converts seccomp profiles from Docker's format to OCI's linux.seccomp. seccomp.json is Docker's default profile.
 
-A profile's rules depend on the container's capabilities, the machine's architecture and kernel. Compiled filters are
-seccomp_cache.py's.
+The rules that apply depend on the container's capabilities and on the host's architecture and kernel.
+worker/runtime/seccomp_cache.py caches the compiled filters.
 """
 
 from __future__ import annotations
@@ -34,13 +34,13 @@ _PROFILE_FIELDS |= {"listenerPath", "listenerMetadata"}
 
 @cache
 def default_profile() -> dict[str, Any]:
-    """Docker's default: a list of allowed calls, all else gives EPERM."""
+    """Return Docker's default profile, an allowlist under which all other system calls fail with EPERM."""
     value: dict[str, Any] = json.loads(Path(__file__).with_name("seccomp.json").read_bytes())
     return value
 
 
 def parse_profile(text: str) -> dict[str, Any]:
-    """A user's profile (JSON, as `--security-opt seccomp=FILE` sends it). Raises InvalidArgument."""
+    """Parse a user's JSON profile, as sent by `--security-opt seccomp=FILE`. Raises InvalidArgument."""
     try:
         value = json.loads(text)
     except json.JSONDecodeError as error:
@@ -61,10 +61,10 @@ def resolve_profile(
     machine: str = "",
     kernel: str = "",
 ) -> dict[str, Any] | None:
-    """OCI's linux.seccomp for a container with these capabilities.
+    """Return OCI's linux.seccomp for a container with these capabilities, or None if it is unconfined.
 
-    `wanted` is None for the default profile, "unconfined" for none at all (the answer is None), or a parsed profile.
-    `machine` and `kernel` (uname -m, uname -r) default to this machine's. Raises InvalidArgument.
+    `wanted` is a parsed profile, "unconfined", or None for the default profile. `machine` and `kernel` (uname -m, uname -r)
+    default to the host's. Raises InvalidArgument.
     """
     if wanted == "unconfined":
         return None
@@ -82,7 +82,7 @@ def resolve_profile(
 
 
 class _RuleMatcher:
-    """What a rule's conditions are held against."""
+    """Evaluates the `includes` and `excludes` conditions of rules."""
 
     def __init__(self, capabilities: frozenset[str], arch: str, kernel: tuple[int, int]) -> None:
         self._capabilities = capabilities

@@ -1,8 +1,8 @@
-"""Compiled seccomp filters, one per distinct profile, kept below the root folder.
+"""Caches one compiled seccomp filter per distinct profile in the root directory.
 
-Compiling a profile is more than half of what crun needs for a start. A container that is created once from a profile and
-never started leaves the filter; every other container gets it by an annotation. Its linux.seccomp then allows nothing, so
-that a runtime which ignores the annotation fails closed. Runtimes other than crun get the profile itself.
+Compiling the profile takes more than half of crun's start time. The filter is obtained by creating a dummy container that is
+never started, and is passed to real containers in an annotation. Their linux.seccomp then denies everything, so a runtime that
+ignores the annotation fails closed. Runtimes other than crun get the profile itself.
 """
 
 from __future__ import annotations
@@ -22,37 +22,37 @@ from common.settings import Settings
 from worker.runtime.oci import OciRuntime
 
 _BPF_ANNOTATION = "run.oci.seccomp_bpf_data"
-_DUMMY_PREFIX = "seccomp-"  # how the containers and folders are called that only serve to compile
+_DUMMY_PREFIX = "seccomp-"  # names the containers and directories used for compiling
 _DENY_ALL = {"defaultAction": "SCMP_ACT_ERRNO"}
 
 
 class SeccompConfig(NamedTuple):
-    """What goes into config.json: linux.seccomp and annotations."""
+    """Holds the linux.seccomp value and the annotations for config.json."""
 
     linux: dict[str, Any]
     annotations: dict[str, str]
 
 
 class SeccompCache:
-    """Filters by the digest of profile and runtime version."""
+    """Stores compiled filters, keyed by a digest of the profile and the runtime version."""
 
     def __init__(self, settings: Settings, runtime: OciRuntime) -> None:
         self._cache_dir = settings.root / "seccomp"
         self._state_dir = settings.state
         self._runtime = runtime
         self._filters: dict[str, str] = {}
-        self._last_key: tuple[dict[str, Any], str] | None = None  # a profile and its key
+        self._last_key: tuple[dict[str, Any], str] | None = None  # most recent profile and its key
         self._compile_lock = asyncio.Lock()
 
     async def start_up(self) -> None:
-        """Take away what a daemon left that was killed while it compiled."""
+        """Remove the dummy containers left by a daemon that was killed while compiling."""
         for state in self._runtime.root.glob(f"{_DUMMY_PREFIX}*"):
             await self._runtime.delete(state.name)
         for folder in self._state_dir.glob(f"{_DUMMY_PREFIX}*"):
             shutil.rmtree(folder)
 
     async def resolve(self, profile: dict[str, Any], runtime: str = "") -> SeccompConfig:
-        """The fastest safe form of `profile` (as seccomp.profile() gives it) for a runtime; "" is the daemon's own."""
+        """Return the fastest safe form of an OCI seccomp `profile` for `runtime` ("" for the daemon's default)."""
         if runtime not in ("", self._runtime.name):
             return SeccompConfig(profile, {})
         key = self._key(profile)
@@ -62,14 +62,14 @@ class SeccompCache:
         return SeccompConfig(_DENY_ALL, {_BPF_ANNOTATION: data})
 
     def _key(self, profile: dict[str, Any]) -> str:
-        """Nearly all containers come with the same object, which nobody changes."""
+        """Return the cache key. The last one is memoized by identity, since nearly all containers share one unmodified profile object."""
         if self._last_key is None or self._last_key[0] is not profile:
             text = json.dumps(profile, sort_keys=True)
             self._last_key = profile, hashlib.sha256(f"{self._runtime.version}\n{text}".encode()).hexdigest()
         return self._last_key[1]
 
     async def _load(self, key: str, profile: dict[str, Any]) -> str:
-        """The filter in base64, from disk or compiled now; "" where the runtime makes none that could be kept."""
+        """Return the filter in base64, from disk or newly compiled, or "" if it cannot be cached."""
         async with self._compile_lock:
             if not self._runtime.is_crun or "flags" in profile:
                 return ""
@@ -88,7 +88,7 @@ class SeccompCache:
             return data
 
     async def _compile(self, profile: dict[str, Any]) -> bytes:
-        """Create a container that never starts and take the filter that crun left; b"" where it left none."""
+        """Create a dummy container and return the filter that crun wrote for it, or b"" if there is none."""
         id = f"{_DUMMY_PREFIX}{hex_id()[:16]}"
         with TemporaryDirectory(dir=self._state_dir, prefix=_DUMMY_PREFIX) as folder:
             bundle = Path(folder)

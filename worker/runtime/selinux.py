@@ -1,7 +1,7 @@
-"""SELinux: the labels of a container's process and files, and labels for what the machine shares with it.
+"""Chooses SELinux labels for a container's process and files, and relabels the host paths shared with it.
 
-The machine's policy says which types containers have. Each container has two categories of its own, by which the kernel keeps
-containers apart.
+The host's policy defines the container types. Each container gets a unique pair of MCS categories, which isolates it from the
+others.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import NamedTuple
 from common.errors import InvalidArgument, ShoalError
 from common.settings import Settings
 
-LABEL_FIELDS = ("user", "role", "type", "level", "filetype")  # of --security-opt label=WORD:VALUE
+LABEL_FIELDS = ("user", "role", "type", "level", "filetype")  # keys of --security-opt label=KEY:VALUE
 _ENFORCE_FILE = Path("/sys/fs/selinux/enforce")
 _POLICY_DIR = Path("/etc/selinux")
 _XATTR_NAME = "security.selinux"
@@ -32,27 +32,28 @@ _PROTECTED_PATHS = frozenset(
 
 
 class SelinuxLabels(NamedTuple):
-    """`process` is "" where the container runs as the daemon does, and both are where SELinux is not in use."""
+    """Holds a container's labels. `process` is "" if it runs with the daemon's label; both are "" if SELinux is not in use."""
 
     process: str = ""
     files: str = ""
 
 
 def is_enabled(settings: Settings) -> bool:
-    """Whether containers get labels on this machine."""
+    """Return whether containers are labeled on this host."""
     return settings.selinux_enabled and is_supported()
 
 
 @cache
 def is_supported() -> bool:
-    """Whether the kernel has a policy."""
+    """Return whether SELinux is active in the kernel."""
     return _ENFORCE_FILE.exists()
 
 
 def choose_labels(wishes: Mapping[str, str], taken: Collection[str]) -> SelinuxLabels:
-    """Labels for a new container. `wishes` by WORDS, or "disable"; `taken`: the levels of other containers.
+    """Choose labels for a new container.
 
-    Raises ShoalError where the policy knows no containers.
+    The keys of `wishes` are LABEL_FIELDS or "disable". `taken` holds the levels of other containers. Raises ShoalError if the
+    policy has no container types.
     """
     contexts = _container_contexts()
     if not {"process", "file"} <= contexts.keys():
@@ -73,7 +74,7 @@ def level_of(label: str) -> str:
 
 
 def _override_context(context: str, wishes: Mapping[str, str], level: str) -> str:
-    """A policy without levels has contexts of three parts."""
+    """Return `context` with the requested fields and level. Under a policy without levels, a context has only three fields."""
     parts = context.split(":")
     named = [wishes.get(word) or part for word, part in zip(LABEL_FIELDS[:3], parts, strict=False)]
     return ":".join([*named, level] if len(parts) > 3 else named)
@@ -88,7 +89,7 @@ def _unused_level(taken: Collection[str]) -> str:
 
 @cache
 def _container_contexts() -> dict[str, str]:
-    """What the machine's policy says of containers: `process`, `file` and others."""
+    """Return the policy's container contexts, keyed by `process`, `file` and so on."""
     policy = next(
         (value for name, value in _read_key_values(_POLICY_DIR / "config") if name == "SELINUXTYPE"), "targeted"
     )
@@ -96,7 +97,7 @@ def _container_contexts() -> dict[str, str]:
 
 
 def _read_key_values(file: Path) -> Iterator[tuple[str, str]]:
-    """Lines like `name = "value"`; a missing file has none."""
+    """Parse lines of the form `name = "value"`. A missing file yields nothing."""
     try:
         lines = file.read_text().splitlines()
     except FileNotFoundError:
@@ -108,26 +109,26 @@ def _read_key_values(file: Path) -> Iterator[tuple[str, str]]:
 
 
 def context_mount_option(label: str) -> str:
-    """For a file system all of whose files have this label: to append to the others."""
+    """Return a suffix for mount options that gives all files of the file system this label."""
     return f',context="{label}"' if label else ""
 
 
 def label_layer_image(image: Path) -> None:
-    """Let all containers read a layer's image: the kernel reads it on behalf of whoever opens a file in it."""
+    """Make a layer image readable by all containers. The kernel reads it with the label of the process that opens a file in it."""
     if is_supported() and (label := _container_contexts().get("ro_file")):
         _set_label(str(image), os.fsencode(label) + b"\0")
 
 
 def copy_label(model: Path, file: int) -> None:
-    """Give an open file the label of another one."""
+    """Give an open file the label of `model`."""
     if is_supported() and (label := _get_label(str(model))):
         os.setxattr(file, _XATTR_NAME, label)
 
 
 def relabel(path: str, label: str, *, shared: bool) -> None:
-    """Give a file or a folder with all in it the label of a container's files; `shared` with those of all containers. Takes its time.
+    """Recursively give `path` a container's file label or, with `shared`, one that all containers can access. May be slow.
 
-    Raises InvalidArgument for folders that the machine itself lives on.
+    Raises InvalidArgument for the host's system directories.
     """
     if os.path.realpath(path) in _PROTECTED_PATHS:
         raise InvalidArgument(
@@ -141,7 +142,7 @@ def relabel(path: str, label: str, *, shared: bool) -> None:
 
 
 def _set_label(path: str, value: bytes) -> None:
-    """What is gone meanwhile, or lies on a file system without labels, is passed over."""
+    """Set a label, skipping files that have been deleted or whose file system has no labels."""
     try:
         if _get_label(path).rstrip(b"\0") + b"\0" != value:
             os.setxattr(path, _XATTR_NAME, value, follow_symlinks=False)

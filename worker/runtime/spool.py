@@ -1,7 +1,6 @@
-"""A queue between a container's output and a client: it takes everything at once, so that no client can hold the container up.
+"""Buffers a container's output for one client, so that a slow client never blocks the container.
 
-What the client has not fetched is kept in memory up to a size, then in an unlinked file up to a limit; beyond the limit the
-client is dropped.
+Unread data is kept in memory first and then in an unlinked file. A client that falls behind by more than the limit is dropped.
 """
 
 from __future__ import annotations
@@ -12,18 +11,18 @@ from collections import deque
 from pathlib import Path
 from typing import IO
 
-MAX_MEMORY_BYTES = 4 << 20  # bytes kept in memory
-MAX_BACKLOG_BYTES = 1 << 30  # bytes a client may lag behind
+MAX_MEMORY_BYTES = 4 << 20  # bytes
+MAX_BACKLOG_BYTES = 1 << 30  # bytes
 
 OutputChunk = tuple[int, bytes]  # stream (1 stdout, 2 stderr), data
 
 
 class SpoolOverflow(Exception):
-    """The reader lags behind by more than the limit."""
+    """Reports that the reader has fallen behind by more than the limit."""
 
 
 class Spool:
-    """Bounded, unlike its name in memory only: `put` never waits. One reader."""
+    """Queues output for a single reader, spilling to disk. `put` never waits."""
 
     def __init__(self, folder: Path, *, memory: int = MAX_MEMORY_BYTES, limit: int = MAX_BACKLOG_BYTES) -> None:
         self._spill_dir = folder
@@ -38,10 +37,10 @@ class Spool:
         self._data_available = asyncio.Event()
 
     def put(self, stream: int, data: bytes) -> None:
-        """Raises Overflow."""
+        """Append a chunk. Raises SpoolOverflow."""
         if self._memory_size + self._write_offset - self._read_offset + len(data) > self._max_backlog:
             raise SpoolOverflow
-        # Once something is in the file, all that follows goes there too: order is kept.
+        # To preserve order, keep writing to the file while it has unread data.
         if self._write_offset > self._read_offset or self._memory_size + len(data) > self._max_memory:
             self._spill_to_file(stream, data)
         else:
@@ -50,12 +49,12 @@ class Spool:
         self._data_available.set()
 
     def write_eof(self) -> None:
-        """No more will be put."""
+        """Mark the end of the output."""
         self._closed = True
         self._data_available.set()
 
     async def get(self) -> OutputChunk | None:
-        """The next piece, None at the end."""
+        """Return the next chunk, or None at the end of the output."""
         while not self._chunks:
             if self._write_offset > self._read_offset:
                 self._load_from_file()
@@ -69,7 +68,7 @@ class Spool:
         return piece
 
     def close(self) -> None:
-        """Forget what is left."""
+        """Discard the unread data."""
         self._chunks.clear()
         if self._file is not None:
             self._file.close()
@@ -84,7 +83,7 @@ class Spool:
         self._write_offset = self._file.tell()
 
     def _load_from_file(self) -> None:
-        """Move pieces from the file to memory, up to its size there."""
+        """Move chunks from the file to memory, up to the memory limit."""
         assert self._file is not None
         self._file.seek(self._read_offset)
         while self._read_offset < self._write_offset and self._memory_size < self._max_memory:

@@ -1,7 +1,7 @@
-"""conmon's attach socket: the standard streams of a container or exec.
+"""Connects to conmon's attach socket, which carries the standard streams of a container or exec.
 
-A record socket (SOCK_SEQPACKET): what comes is one byte for the stream and up to 8192 bytes of data, what goes is stdin.
-conmon waits for slow readers, and with it the container: whoever attaches must go on reading (see spool.py).
+The socket is SOCK_SEQPACKET. Each incoming packet has a stream byte and up to 8192 bytes of data; outgoing packets are stdin. A
+slow reader blocks conmon and the container, so clients must keep reading (see worker/runtime/spool.py).
 """
 
 from __future__ import annotations
@@ -14,24 +14,24 @@ from pathlib import Path
 
 from common.errors import Conflict
 
-MAX_PACKET_PAYLOAD = 8192  # bytes of data in a record
-_STDOUT, _STDERR = 2, 3  # conmon's numbers
+MAX_PACKET_PAYLOAD = 8192  # bytes per packet
+_STDOUT, _STDERR = 2, 3  # conmon's stream numbers
 
 
 class AttachSocket:
-    """Streams over one connection to conmon."""
+    """Implements StdioStreams over one connection to conmon."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._socket = connection
 
     @classmethod
     async def open(cls, path: Path) -> AttachSocket:
-        """Connect. Raises Conflict where no monitor listens."""
+        """Connect to the socket. Raises Conflict if no monitor is listening."""
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         connection.setblocking(False)
         folder = None
         try:
-            # A socket's address has room for 107 bytes only: go by the folder's descriptor.
+            # Socket paths are limited to 107 bytes, so connect through the directory's descriptor.
             folder = os.open(path.parent, os.O_PATH)
             await asyncio.get_running_loop().sock_connect(connection, f"/proc/self/fd/{folder}/{path.name}")
         except OSError as error:
@@ -46,12 +46,12 @@ class AttachSocket:
         return cls(connection)
 
     async def read(self) -> tuple[int, bytes] | None:
-        """(1 stdout | 2 stderr, data), None at the end."""
+        """Return (stream, data), with 1 for stdout and 2 for stderr, or None at EOF."""
         loop = asyncio.get_running_loop()
         while True:
             try:
                 record = await loop.sock_recv(self._socket, MAX_PACKET_PAYLOAD + 1)
-            except ConnectionResetError:  # the monitor ended with input unread: told once, before what it has said
+            except ConnectionResetError:  # the monitor exited with unread input; its output still follows
                 continue
             except OSError:
                 return None
@@ -61,7 +61,7 @@ class AttachSocket:
                 return record[0] - 1, record[1:]
 
     async def write(self, data: bytes) -> None:
-        """Send to stdin, waiting while the process does not read. Raises ConnectionError where it has ended."""
+        """Write to stdin, waiting while the process is not reading. Raises ConnectionError if it has exited."""
         loop = asyncio.get_running_loop()
         for start in range(0, len(data), MAX_PACKET_PAYLOAD):
             await loop.sock_sendall(self._socket, data[start : start + MAX_PACKET_PAYLOAD])

@@ -1,11 +1,12 @@
-"""The file that comes after a full log: the log's monitor gets it once the daemon has kept the full one.
+"""Blocks conmon from starting a new log file until the daemon has preserved the full one.
 
-conmon closes a full log, opens NAME.tmp, and renames that to NAME, which drops the full one. So what it takes for its log is a symbolic
-link, log.monitor, that has both names: to rename one to the other does nothing. The link leads to log.next, an empty file on which the
-daemon has a lease (fcntl(2)): the kernel lets conmon open it when the daemon has named the full log log.1 and this one log.
+conmon rotates by closing the log, opening NAME.tmp and renaming it to NAME, which discards the full log. It is therefore given a
+symlink, log.monitor, that is hard-linked under both names, so that the rename does nothing. The symlink points to log.next, an
+empty file on which the daemon holds a file lease (fcntl(2)). The lease blocks conmon's open until the daemon has linked the full
+log as log.1 and the empty file as log.
 
-Where no daemon runs there is no lease, and conmon empties and writes log.next again and again: a log stays bounded, and keeps its
-newest lines and the files it had.
+Without a daemon there is no lease, and conmon repeatedly truncates and rewrites log.next. The log then stays bounded and keeps
+its newest lines and its existing rotated files.
 """
 
 from __future__ import annotations
@@ -16,11 +17,11 @@ from collections.abc import Callable
 from fcntl import F_GETLEASE, F_RDLCK, F_SETLEASE, F_SETSIG, F_UNLCK, fcntl
 from pathlib import Path
 
-LEASE_BREAK_SIGNAL = signal.SIGURG  # tells that a monitor waits; who does not listen is not ended by it
+LEASE_BREAK_SIGNAL = signal.SIGURG  # a monitor is blocked; ignored by default, so it never kills us
 
 
 class LogHandoff:
-    """Of one log. `keep` is to give the full log its next name, as a further one."""
+    """Hands the next file of one log to its monitor. `keep` must hard-link the full log under its rotated name."""
 
     def __init__(self, log: Path, keep: Callable[[], None]) -> None:
         self._log = log
@@ -30,11 +31,14 @@ class LogHandoff:
 
     @property
     def monitor_log_path(self) -> Path:
-        """What the monitor takes for its log."""
+        """Return the symlink that the monitor uses as its log path."""
         return self._log.with_name(f"{self._log.name}.monitor")
 
     def prepare(self) -> bool:
-        """Before the monitor starts. False where the file system has no leases, or no room: then the monitor takes the log itself."""
+        """Create the links before the monitor starts.
+
+        Return False if the file system lacks leases or free space. The monitor must then write to the log directly.
+        """
         self.monitor_log_path.unlink(missing_ok=True)
         twin = self.monitor_log_path.with_name(f"{self.monitor_log_path.name}.tmp")
         try:
@@ -48,7 +52,7 @@ class LogHandoff:
         return True
 
     def acquire_lease(self) -> None:
-        """Make the monitor wait with the next file. Where it has that already, as after a time without a daemon, it is the log now."""
+        """Take the lease on the next file. If the monitor already writes to it, as after daemon downtime, rotate instead."""
         file = os.open(self._next_path, os.O_RDONLY | os.O_CLOEXEC)
         if os.fstat(file).st_size == 0 and _try_acquire_lease(file):
             self._lease_fd = file
@@ -57,11 +61,11 @@ class LogHandoff:
             self.rotate()
 
     def is_monitor_blocked(self) -> bool:
-        """Whether the monitor waits: the log is full."""
+        """Return whether the monitor is blocked on the lease, which means that the log is full."""
         return self._lease_fd >= 0 and fcntl(self._lease_fd, F_GETLEASE) == F_UNLCK
 
     def rotate(self) -> None:
-        """The next file is the log from now on, and another one the next."""
+        """Make the next file the current log, and create and lease a new next file."""
         draft = self._log.with_name(f"{self._log.name}.new")
         draft.unlink(missing_ok=True)
         file = os.open(draft, os.O_RDONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o640)
@@ -78,17 +82,15 @@ class LogHandoff:
         self._lease_fd = file
 
     def release_lease(self) -> None:
-        """Let the monitor go on. Idempotent."""
+        """Release the lease, which unblocks the monitor. Idempotent."""
         if self._lease_fd >= 0:
-            fcntl(
-                self._lease_fd, F_SETLEASE, F_UNLCK
-            )  # a process that is just being started may have the descriptor, too
+            fcntl(self._lease_fd, F_SETLEASE, F_UNLCK)  # explicitly, as a forked child may share the descriptor
             os.close(self._lease_fd)
             self._lease_fd = -1
 
 
 def _check_lease_support(path: Path) -> None:
-    """Raises OSError where there can be none."""
+    """Raise OSError if a lease cannot be taken on `path`."""
     file = os.open(path, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o640)
     try:
         fcntl(file, F_SETLEASE, F_RDLCK)
@@ -97,7 +99,7 @@ def _check_lease_support(path: Path) -> None:
 
 
 def _try_acquire_lease(file: int) -> bool:
-    """False where somebody writes the file."""
+    """Take a read lease. Return False if the file is open for writing."""
     fcntl(file, F_SETSIG, LEASE_BREAK_SIGNAL)
     try:
         fcntl(file, F_SETLEASE, F_RDLCK)
@@ -107,16 +109,16 @@ def _try_acquire_lease(file: int) -> bool:
 
 
 def link_atomically(file: Path, name: Path) -> None:
-    """Give a file one more name, at once in place of another file's."""
+    """Hard-link `file` as `name`, atomically replacing any existing file."""
     draft = name.with_name(f"{name.name}.link")
     draft.unlink(missing_ok=True)
     os.link(file, draft, follow_symlinks=False)
     draft.rename(name)
-    draft.unlink(missing_ok=True)  # where both were the same file
+    draft.unlink(missing_ok=True)  # rename does nothing if both are the same file
 
 
 def get_inode(path: Path) -> int | None:
-    """None where there is no such file."""
+    """Return the inode number of `path`, or None if it does not exist."""
     try:
         return path.stat().st_ino
     except FileNotFoundError:

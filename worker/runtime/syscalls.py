@@ -1,6 +1,6 @@
-"""The system calls that Python has no name for: openat2, mount, unshare, prctl, syncfs, pidfd_getfd.
+"""Wraps system calls that Python does not expose: openat2, mount, unshare, prctl, syncfs, pidfd_getfd and others.
 
-Standard library only: child processes that unpack archives import this.
+Use only the standard library here, because the child processes that unpack archives import this module.
 """
 
 from __future__ import annotations
@@ -18,16 +18,14 @@ CLONE_FS, CLONE_NEWNS, CLONE_NEWUTS = 0x200, 0x20000, 0x4000000
 
 _OPENAT2 = 437  # the same number on every architecture
 _RESOLVE_NO_MAGICLINKS, _RESOLVE_NO_SYMLINKS, _RESOLVE_BENEATH, _RESOLVE_IN_ROOT = 0x02, 0x04, 0x08, 0x10
-_MAX_OPENAT2_ATTEMPTS = (
-    1000  # a ".." cannot be judged while anything on the machine is renamed or mounted: openat2(2), EAGAIN
-)
-_OPEN_TREE, _MOVE_MOUNT, _FSOPEN, _FSCONFIG, _FSMOUNT, _MOUNT_SETATTR = 428, 429, 430, 431, 432, 442  # as well
+_MAX_OPENAT2_ATTEMPTS = 1000  # ".." fails with EAGAIN during any rename or mount on the host: openat2(2)
+_OPEN_TREE, _MOVE_MOUNT, _FSOPEN, _FSCONFIG, _FSMOUNT, _MOUNT_SETATTR = 428, 429, 430, 431, 432, 442  # likewise
 _AT_FDCWD, _AT_EMPTY_PATH, _AT_RECURSIVE, _FROM_EMPTY_PATH = -100, 0x1000, 0x8000, 4
 _PIDFD_GETFD = 438
-_KEEP_SIZE, _PUNCH_HOLE = 1, 2  # of fallocate
-_CLOEXEC, _FSCONFIG_CMD_CREATE = 1, 6  # of fsopen, fsmount and fsconfig
+_KEEP_SIZE, _PUNCH_HOLE = 1, 2  # fallocate flags
+_CLOEXEC, _FSCONFIG_CMD_CREATE = 1, 6  # for fsopen, fsmount and fsconfig
 _CLONE_TREE, _MOUNT_ATTR_IDMAP, _CLONE_NEWUSER = 1, 0x100000, 0x10000000
-_CAPABILITY_VERSION_3 = 0x20080522  # version 3 of capget(2)
+_CAPABILITY_VERSION_3 = 0x20080522  # for capget(2)
 _PR_SET_PDEATHSIG = 1
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -41,17 +39,20 @@ class _MountAttributes(ctypes.Structure):
 
 
 def open_in_root(root: int, path: str, flags: int, mode: int = 0) -> int:
-    """Open `path` as if the folder `root` (a descriptor) were "/": no "..", no symbolic link leads out of it."""
+    """Open `path` as if the directory descriptor `root` were "/", so that neither ".." nor a symlink can escape it."""
     return _openat2(root, path, flags, mode, _RESOLVE_IN_ROOT | _RESOLVE_NO_MAGICLINKS)
 
 
 def open_beneath(root: int, path: str, flags: int) -> int:
-    """The same, but what leads out of the folder is an OSError (EXDEV)."""
+    """Open `path` relative to the directory descriptor `root`. Raises OSError (EXDEV) if the path escapes it."""
     return _openat2(root, path, flags, 0, _RESOLVE_BENEATH | _RESOLVE_NO_MAGICLINKS)
 
 
 def makedirs_beneath(folder: str | os.PathLike[str], path: str) -> None:
-    """Make the folder `path` inside `folder` as far as it is missing. What is in the way, or leads out, stays as it is. Raises OSError."""
+    """Create the missing directories of `path` inside `folder`.
+
+    Stops silently at a component that is not a directory or that escapes `folder`. Raises OSError.
+    """
     root = os.open(folder, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         _mkdir_components(root, [part for part in path.split("/") if part not in ("", ".")])
@@ -73,12 +74,12 @@ def _mkdir_components(root: int, parts: list[str]) -> None:
 
 
 def open_without_links(root: int, path: str, flags: int) -> int:
-    """The same, and no part of `path` may be a symbolic link (ELOOP)."""
+    """Open `path` like `open_beneath`, but also fail with ELOOP if any component is a symlink."""
     return _openat2(root, path, flags, 0, _RESOLVE_BENEATH | _RESOLVE_NO_SYMLINKS)
 
 
 def lstat_without_links(folder: int, path: str) -> os.stat_result:
-    """lstat of `path` below `folder`. Raises OSError (ELOOP) where a part before the last is a symbolic link."""
+    """Return the lstat of `path` under `folder`. Raises OSError (ELOOP) if any component but the last is a symlink."""
     file = open_without_links(folder, path, os.O_PATH | os.O_NOFOLLOW)
     try:
         return os.fstat(file)
@@ -109,9 +110,9 @@ def mount(source: str, target: str, kind: str = "", flags: int = 0, options: str
 
 
 def open_idmapped_mount(path: str, users: int, *, recursive: bool = False) -> int:
-    """A new mount of `path` for move_mount(), whose files' ids are translated by the user namespace `users` (a descriptor).
+    """Return a detached mount of `path` for `move_mount`, ID-mapped by the user namespace descriptor `users`.
 
-    It is private: systemd shares all mounts, and then what is mounted below `path` would go together with the new mount.
+    The mount is private. systemd makes all mounts shared, so unmounting it would otherwise also unmount the submounts of `path`.
     """
     below = _AT_RECURSIVE if recursive else 0
     made = _check_errno(
@@ -136,7 +137,7 @@ def open_idmapped_mount(path: str, users: int, *, recursive: bool = False) -> in
 
 
 def move_mount(made: int, target: str) -> None:
-    """Put a new mount (a descriptor, which is closed) into its place."""
+    """Attach the detached mount `made` at `target` and close its descriptor."""
     try:
         _check_errno(
             _libc.syscall(
@@ -149,12 +150,12 @@ def move_mount(made: int, target: str) -> None:
 
 
 def open_detached_tmpfs() -> int:
-    """The root (a descriptor) of a new tmpfs that is mounted nowhere. It lasts while it, or a file in it, is open."""
+    """Return a descriptor for the root of a new detached tmpfs. It exists while the root or any file in it is open."""
     return open_detached_fs("tmpfs")
 
 
 def open_detached_fs(kind: str) -> int:
-    """The same of any file system that needs no options."""
+    """Return a descriptor for the root of a new detached file system of a type that needs no options."""
     made = _check_errno(_libc.syscall(ctypes.c_long(_FSOPEN), kind.encode(), _CLOEXEC), kind)
     try:
         _check_errno(_libc.syscall(ctypes.c_long(_FSCONFIG), made, _FSCONFIG_CMD_CREATE, None, None, 0), kind)
@@ -165,9 +166,9 @@ def open_detached_fs(kind: str) -> int:
 
 @contextmanager
 def as_fs_user(uid: int, gid: int) -> Iterator[None]:
-    """Let the calling thread make files as this user, with all of root's rights."""
+    """Make the calling thread create files as this user while keeping root's capabilities."""
     who = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION_3, 0)
-    sets = (ctypes.c_uint32 * 6)()  # effective, permitted, inheritable; and the same for the upper half
+    sets = (ctypes.c_uint32 * 6)()  # effective, permitted, inheritable: low 32 bits, then high 32 bits
     _check_errno(_libc.capget(ctypes.byref(who), ctypes.byref(sets)), "")
     sets[0], sets[3] = sets[1], sets[4]
     _libc.setfsgid(gid)
@@ -181,7 +182,7 @@ def as_fs_user(uid: int, gid: int) -> Iterator[None]:
 
 
 def enter_user_namespace(users: str) -> None:
-    """Make this process, which has one thread, root of a user namespace. What it has open stays."""
+    """Make this single-threaded process root in the user namespace at `users`. Open descriptors are kept."""
     namespace = os.open(users, os.O_RDONLY | os.O_CLOEXEC)
     _check_errno(_libc.setns(namespace, _CLONE_NEWUSER), users)
     os.close(namespace)
@@ -195,12 +196,12 @@ def unmount(target: str, flags: int = UMOUNT_NOFOLLOW) -> None:
 
 
 def unshare(flags: int) -> None:
-    """Leave what the calling thread shares with others (CLONE_FS: working directory, CLONE_NEWNS: mounts, CLONE_NEWUTS: hostname)."""
+    """Unshare the calling thread's working directory (CLONE_FS), mounts (CLONE_NEWNS) or hostname (CLONE_NEWUTS)."""
     _check_errno(_libc.unshare(flags), "")
 
 
 def enter_mount_namespace(namespace: str) -> None:
-    """Bring the calling thread, which has a working directory of its own, into the mount namespace that this file names."""
+    """Move the calling thread into the mount namespace at `namespace`. The thread must have unshared its working directory."""
     file = os.open(namespace, os.O_RDONLY | os.O_CLOEXEC)
     try:
         _check_errno(_libc.setns(file, CLONE_NEWNS), namespace)
@@ -209,12 +210,12 @@ def enter_mount_namespace(namespace: str) -> None:
 
 
 def die_with_parent(signal: int) -> None:
-    """Have the kernel send `signal` to this process when the thread that started it ends."""
+    """Have the kernel send `signal` to this process when the thread that started it exits."""
     _check_errno(_libc.prctl(_PR_SET_PDEATHSIG, signal, 0, 0, 0), "")
 
 
 def dup_from_process(process: int, number: int) -> int:
-    """A descriptor of this process for what another one has open as `number`."""
+    """Duplicate descriptor `number` of another process into this one."""
     there = os.pidfd_open(process)
     try:
         return _check_errno(_libc.syscall(ctypes.c_long(_PIDFD_GETFD), there, number, ctypes.c_uint(0)), str(process))
@@ -223,14 +224,14 @@ def dup_from_process(process: int, number: int) -> int:
 
 
 def punch_hole(file: int, offset: int, length: int) -> None:
-    """Have zeros there that take no space. Raises OSError, EOPNOTSUPP where the file system has no holes."""
+    """Deallocate a byte range, which then reads as zeros. Raises OSError (EOPNOTSUPP if the file system has no sparse files)."""
     _check_errno(
         _libc.fallocate(file, _KEEP_SIZE | _PUNCH_HOLE, ctypes.c_int64(offset), ctypes.c_int64(length)), str(file)
     )
 
 
 def syncfs(descriptor: int) -> None:
-    """Write everything of the file system that `descriptor` lies on to its disk; errors of earlier writes show here."""
+    """Flush the file system that contains `descriptor`. Errors from earlier writes are reported here."""
     _check_errno(_libc.syncfs(descriptor), "")
 
 

@@ -1,7 +1,7 @@
-"""Who "user[:group]" is inside a container: looked up in its own /etc/passwd and /etc/group, as Docker does.
+"""Resolves "user[:group]" against a container's own /etc/passwd and /etc/group, as Docker does.
 
-Files are opened below the container's root with links resolved inside of it (openat2, RESOLVE_IN_ROOT): an image cannot
-make the daemon read the host's files.
+Symlinks are resolved inside the container's root (openat2 with RESOLVE_IN_ROOT), so an image cannot make the daemon read host
+files.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from common.errors import InvalidArgument
 from worker.runtime.syscalls import open_in_root
 
 _MAX_ID = 2**31 - 1
-_MAX_FILE_SIZE = 4 << 20  # bytes of a passwd or group file that are read
+_MAX_FILE_SIZE = 4 << 20  # bytes read from a passwd or group file
 
 
 class ContainerUser(NamedTuple):
-    """Numeric ids for OCI's process.user, and the user's home ("/" where the container knows none)."""
+    """Holds the numeric IDs for OCI's process.user and the home directory ("/" if the container defines none)."""
 
     uid: int
     gid: int
@@ -42,7 +42,7 @@ class _GroupEntry(NamedTuple):
 
 
 def resolve_user(rootfs: Path, user: str, group_add: Sequence[str] = ()) -> ContainerUser:
-    """The identity of "user[:group]" (names or numbers; "" is root). Raises InvalidArgument with Docker's words."""
+    """Resolve "user[:group]", given as names or numbers; "" is root. Raises InvalidArgument with Docker's message."""
     users, groups = (
         _parse_passwd(read_in_rootfs(rootfs, "etc/passwd")),
         _parse_group_file(read_in_rootfs(rootfs, "etc/group")),
@@ -52,18 +52,18 @@ def resolve_user(rootfs: Path, user: str, group_add: Sequence[str] = ()) -> Cont
     gid = _find_group(groups, group).gid if group else found.gid
     member_of = [] if group else [g.gid for g in groups if found.name and found.name in g.members and g.gid != gid]
     added = [_find_group(groups, name).gid for name in group_add]
-    # The primary group is among the additional ones: a process that drops it must not gain by a "deny group" rule.
+    # Include the primary group, so that a process cannot bypass a "deny group" rule by dropping it.
     return ContainerUser(found.uid, gid, list(dict.fromkeys((gid, *member_of, *added))), found.home or "/")
 
 
 def read_in_rootfs(rootfs: Path, path: str) -> str:
-    """A text file below `rootfs`, "" where there is none; symbolic links cannot lead out of it."""
+    """Return the text of a file under `rootfs`, or "" if there is none. Symlinks cannot escape `rootfs`."""
     try:
         fd = open_in_rootfs(rootfs, path)
     except OSError:
         return ""
     try:
-        # By its size: room for the largest would be mapped and unmapped each time.
+        # Read by the file's size: a maximum-size buffer would be mapped and unmapped on every call.
         found = os.fstat(fd)
         return (
             os.read(fd, min(found.st_size, _MAX_FILE_SIZE)).decode(errors="replace") if S_ISREG(found.st_mode) else ""
@@ -73,10 +73,10 @@ def read_in_rootfs(rootfs: Path, path: str) -> str:
 
 
 def open_in_rootfs(rootfs: Path, path: str) -> int:
-    """A descriptor for reading `path` with every link resolved as if `rootfs` were the root. Raises OSError."""
+    """Open `path` for reading, resolving symlinks as if `rootfs` were the root. Raises OSError."""
     root = os.open(rootfs, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        # Non-blocking: a FIFO put in the file's place must not hang the daemon.
+        # Non-blocking, so that a FIFO at this path cannot hang the daemon.
         return open_in_root(root, path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
     finally:
         os.close(root)

@@ -1,4 +1,4 @@
-"""What the reconciler asks for, and how the executor answers."""
+"""Defines the actions that the reconciler requests and the results that the executor returns."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class ActionKind(StrEnum):
 
 
 class TaskAction(msgspec.Struct, frozen=True):
-    """One thing to do to one task's container. `task` is there for PREPARE and RENEW only: the others need no more than the id."""
+    """Describes one operation on a task's container. `task` is set only for PREPARE and RENEW; the others need only the ID."""
 
     kind: ActionKind
     task_id: str
@@ -27,7 +27,7 @@ class TaskAction(msgspec.Struct, frozen=True):
 
 
 class ActionResult(msgspec.Struct, frozen=True, kw_only=True):
-    """An action's end: what its container looks like now, or the error that a user will read at the task."""
+    """Holds an action's outcome: the container's observed state (`seen`), or the error to show in the task's status."""
 
     action: TaskAction
     seen: ObservedContainer | None = None

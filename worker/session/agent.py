@@ -1,6 +1,6 @@
-"""The reconciler at work: feeds it assignments, action results and container changes, and does what it asks for.
+"""Drives the reconciler: feeds it assignments, action results and container changes, and executes the actions that it returns.
 
-Everything here runs on the event loop without waiting, so the reconciler sees one event at a time.
+Each event is handled synchronously on the event loop, so the reconciler sees one at a time.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from worker.session.reconciler import Reconciler
 
 
 class Agent:
-    """The tasks of this node. `outbox` receives every status that changes, `removed` is called after each removal.
+    """Runs this node's tasks.
 
-    `drained`: see Executor.
+    `outbox` receives every status change, and `removed` is called after each stop or removal. See Executor for `drained`.
     """
 
     def __init__(
@@ -46,7 +46,7 @@ class Agent:
         host.on_manual_stop(self._report_and_drain)
 
     def assign(self, assignments: Assignments, *, confirmed: bool) -> None:
-        """Take over the full set. `confirmed`: a manager told it, so containers of other tasks may be removed."""
+        """Apply the full set of assignments. Containers of unassigned tasks are removed only if a manager has `confirmed` the set."""
         self._assignments = assignments
         now = datetime.now(UTC)
         actions = self._reconciler.assign(assignments, now)
@@ -55,25 +55,25 @@ class Agent:
         self._dispatch(actions)
 
     def resend_statuses(self) -> None:
-        """Send again what a manager may not know: after a session was lost, statuses may be lost with it."""
+        """Resend the statuses that the manager may have missed when the previous session was lost."""
         self._outbox.put(self._reconciler.unreported_statuses())
 
     async def watch(self) -> None:
-        """Follow the containers' own changes, for ever."""
+        """Feed container changes to the reconciler until canceled."""
         async for task_id, seen in self._host.watch():
             self._dispatch(self._reconciler.observe(task_id, seen, datetime.now(UTC)))
 
     async def _report_and_drain(self, task_id: str, seen: ObservedContainer) -> None:
-        """Return once connections are led to the task, or not led any more, as what is seen of it says."""
+        """Report the container's state, and wait until load balancing reflects it."""
         self._dispatch(self._reconciler.observe(task_id, seen, datetime.now(UTC)))
         await self._wait_drained()
 
     def networks_in_use(self) -> set[str]:
-        """Networks that tasks may still have endpoints on, also tasks that are no longer assigned."""
+        """Return the networks on which tasks may still have endpoints, including tasks that are no longer assigned."""
         return self._reconciler.networks_in_use()
 
     async def get_container_id(self, task_id: str, *, wait: bool) -> str | None:
-        """The id of the task's container, which was started; with `wait` as soon as it is. None where there is none."""
+        """Return the ID of the task's container if it has started, otherwise None. With `wait`, wait for it to start."""
         while (
             (found := self._reconciler.started_container_id(task_id)) is None and wait and task_id in self._reconciler
         ):
@@ -82,7 +82,7 @@ class Agent:
         return found
 
     async def wait_until_empty(self) -> None:
-        """Return once no task is left, after an assignment of none."""
+        """Wait until all tasks have been removed, after an empty assignment."""
         while len(self._reconciler):
             self._state_changed.clear()
             await self._state_changed.wait()

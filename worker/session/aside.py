@@ -1,4 +1,4 @@
-"""Tasks' containers that users stop or restart: as when managers do it, nothing leads to them then, and the service's own commands run."""
+"""Handles a user's stop or restart of a task's container like a manager's: connections are drained and the service's hooks run."""
 
 from __future__ import annotations
 
@@ -13,15 +13,17 @@ from worker.session.hooks import LifecycleHooks
 class ManualStops:
     def __init__(self, hooks: LifecycleHooks) -> None:
         self._hooks = hooks
-        self._in_progress: list[str] = []  # containers' ids, as often as they are being stopped or restarted
+        self._in_progress: list[str] = []  # container IDs, once per stop or restart in progress
 
     def __contains__(self, container: Container) -> bool:
         return container.id in self._in_progress
 
     @asynccontextmanager
     async def stopping(self, container: Container, lead: Callable[[Container], Awaitable[None]]) -> AsyncIterator[None]:
-        """For as long as a stop or restart takes. `lead` returns once connections are led to the container, or no longer, as it looks now.
-        Raises ShoalError where one of the service's commands fails."""
+        """Wrap a stop or restart. Raises ShoalError if a hook fails.
+
+        `lead` reports the container's current state and waits until load balancing reflects it.
+        """
         self._in_progress.append(container.id)
         try:
             await lead(container)

@@ -1,7 +1,7 @@
-"""The worker's set of assignments: kept in step with the manager's stream, and on disk, so that work goes on without managers.
+"""Maintains this node's assignments from the manager's stream, and persists them so that tasks keep running without managers.
 
-Only the kinds in ON_DISK may lie on the worker's disk. All others (secrets, configs with their data, accounts) stay in memory, and come
-again after a restart with the first Complete. What to do about the assignments is the reconciler's.
+Only PERSISTED_KINDS may be written to disk. The rest, such as secrets, configs and registry credentials, stay in memory and
+arrive again in the first Complete message after a restart.
 """
 
 from __future__ import annotations
@@ -23,14 +23,17 @@ PERSISTED_KINDS = ("tasks", "networks", "endpoints", "peers", "holds", "homes")
 
 
 class SequenceGap(ShoalError):
-    """A message of the stream is missing: the session has to start anew."""
+    """Signals that a message in the stream was missed, so the session must be restarted."""
 
     code, status = "session_gap", 500
 
 
 class AssignmentSet:
-    """`current` is the set, `sequence` the last message in it, of the session with this number; `endpoints_changed` the last one that
-    changed services' endpoints. `confirmed`: a manager has told it since the start."""
+    """Holds the node's assignments in `current`.
+
+    `session` counts sessions, `sequence` is the last message applied, and `endpoints_sequence` is the last one that changed
+    service endpoints. `confirmed` is true once a manager has sent the set since the daemon started.
+    """
 
     def __init__(self, path: Path) -> None:
         self._journal = AssignmentJournal(path)
@@ -38,41 +41,43 @@ class AssignmentSet:
         self.session = self.sequence = self.endpoints_sequence = 0
         self.confirmed = False
         self._has_first_message = False
-        self._unsaved_updates: list[Incremental] | None = None  # since the last save, None where they do not say it all
+        self._unsaved_updates: list[Incremental] | None = None  # since the last save; None forces a full rewrite
 
     def load(self) -> None:
-        """Read the set of the last run; one that is missing or unreadable counts as empty."""
+        """Load the persisted assignments. A missing or unreadable file counts as empty."""
         self.current = Assignments()
         for message in self._journal.load():
             self.current = message.assignments if isinstance(message, Complete) else _merge(self.current, message)
 
     def prepare_save(self) -> Callable[[], None]:
-        """What makes the set as it is now durable, as far as it may be on disk. It blocks: call it in a thread, one at a
-        time. It raises OSError; the next one then makes up for it."""
+        """Return a function that durably saves the current set's PERSISTED_KINDS.
+
+        It blocks, so run it in a thread, and only one at a time. If it raises OSError, the next save includes its changes.
+        """
         news, self._unsaved_updates = self._unsaved_updates, []
         return partial(self._journal.save, _persistable_subset(self.current), news)
 
     def digest(self) -> str:
-        """For Hello: what the worker holds; empty where it cannot hold everything (secrets are lost by a restart)."""
+        """Return the digest to send in Hello, or "" if the set may be incomplete (secrets do not survive a restart)."""
         return assignments_digest(self.current) if self.confirmed else ""
 
     def mark_unconfirmed(self) -> None:
-        """The node is in another cluster: what it holds is not what that one assigns."""
+        """Mark the set as unconfirmed, because the node is now in a different cluster."""
         self.confirmed = False
 
     def clear(self) -> None:
-        """Nothing is assigned, and nobody has to confirm it."""
+        """Empty the set, and treat that as confirmed."""
         self.current, self.sequence, self.confirmed = Assignments(), 0, True
         self._unsaved_updates = None
 
     def begin_session(self) -> None:
-        """A new session: its first message may carry any number."""
+        """Start a new session, whose first message may have any sequence number."""
         self._has_first_message = False
         self.session += 1
         self.endpoints_sequence = 0
 
     def apply(self, message: Complete | Incremental) -> bool:
-        """True for the first message of a session. Raises Gap where messages before an Incremental are missing."""
+        """Apply a message, and return whether it was the session's first. Raises SequenceGap if earlier messages are missing."""
         first = not self._has_first_message
         if isinstance(message, Complete):
             self.current, self._unsaved_updates = message.assignments, None
@@ -99,7 +104,7 @@ def _persistable_subset(assignments: Assignments) -> Assignments:
 
 
 def _merge(current: Assignments, message: Incremental) -> Assignments:
-    """Kinds of which nothing changed keep their very dict."""
+    """Apply an incremental update. Unchanged kinds keep their dict objects, so consumers can compare by identity."""
     merged: dict[str, dict[str, Any]] = {}
     for kind in ASSIGNMENT_KINDS:
         changed, removed = getattr(message.changed, kind), message.removed.get(kind, ())

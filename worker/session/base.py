@@ -1,6 +1,6 @@
-"""The session's boundary to the engine: what a task's container looks like, and the few things that are done to it.
+"""Defines the agent's interfaces to the container engine and to cluster membership.
 
-ContainerHost (host.py) is the real implementation; tests have a fake, and one conformance suite runs both.
+`ContainerHost` (worker/session/host.py) implements `TaskHost`. Tests use a fake, and one conformance suite covers both.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class ContainerPhase(StrEnum):
 
 
 class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
-    """A task's container as it really is. `health`: "" without a health check, else starting, healthy, unhealthy."""
+    """Holds the observed state of a task's container. `health` is starting, healthy, unhealthy, or "" without a health check."""
 
     container_id: str
     phase: ContainerPhase
@@ -34,69 +34,71 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     exit_code: int = 0
     health: str = ""
     oom_killed: bool = False
-    ports: tuple[PortConfig, ...] = ()  # host-mode ports, as they are bound
-    web_port: int = 0  # the only TCP port that it exposes
-    last_words: str = ""  # of a container that failed
-    ended: str = ""  # why this node ended it, where nobody else wanted that
-    failure: str = ""  # why one that runs is of no use, or one that ended has failed whatever its exit code
+    ports: tuple[PortConfig, ...] = ()  # bound host-mode ports
+    web_port: int = 0  # the exposed TCP port, if there is exactly one
+    last_words: str = ""  # final output of a failed container
+    ended: str = ""  # why this node stopped it unasked (fencing)
+    failure: str = ""  # fails the task, regardless of phase or exit code
 
 
 class TaskHost(Protocol):
-    """The containers of tasks on one node. All actions are idempotent, so that they may be tried again."""
+    """Manages the task containers on one node. All actions are idempotent, so they can be retried."""
 
     async def prepare(self, task: Task, assignments: Assignments) -> ObservedContainer:
-        """Create the task's container with its networks, secrets and configs; nothing is left behind on failure."""
+        """Create the task's container with its networks, secrets and configs. Nothing is left behind on failure."""
 
     async def start(self, task_id: str) -> ObservedContainer: ...
 
     async def refresh_files(self, task: Task, assignments: Assignments) -> ObservedContainer:
-        """Give the task's secrets and configs the content that they have now, and tell its container where anything changed."""
+        """Update the task's secret and config files, and signal its container if any changed."""
 
     async def stop(self, task_id: str) -> ObservedContainer | None:
-        """Stop with the container's own signal and grace period; None where the container is gone."""
+        """Stop the container with its own signal and grace period. Return None if it no longer exists."""
 
     async def remove(self, task_id: str) -> None:
-        """Remove the container and its files, also of a task that was never prepared."""
+        """Remove the container and its files, even if the task was never prepared."""
 
     async def observe(self) -> Mapping[str, ObservedContainer]:
-        """All tasks' containers on this node, by task id, whoever made them."""
+        """Return all task containers on this node by task ID, including those from earlier daemon runs."""
 
     def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:
-        """(task id, what its container looks like now) after each change; None: it is gone."""
+        """Yield (task ID, container state) after each change. The state is None if the container was removed."""
 
     def on_manual_stop(self, lead: Callable[[str, ObservedContainer], Awaitable[None]]) -> None:
-        """`lead` takes what a container looks like when users stop or restart it, and returns once connections are led accordingly."""
+        """Register `lead`, which receives a container's state when a user stops or restarts it, and waits until load balancing
+        reflects it.
+        """
 
     def log(self, container_id: str) -> LogReader:
-        """The container's log. Raises NotFound."""
+        """Return the container's log. Raises NotFound."""
 
 
 class SessionMembership(Protocol):
-    """This node's place in its cluster, which may become another one at any time; worker/membership is the real one."""
+    """Describes this node's cluster membership, which can change at any time. worker/membership implements it."""
 
     @property
     def node_id(self) -> str: ...
 
     def managers(self) -> Sequence[str]:
-        """Where sessions may be had, best first: unix:///path, or host:port over TLS."""
+        """Return the manager addresses in order of preference: unix:///path, or host:port for TLS."""
 
     def client_context(self) -> ssl.SSLContext | None:
-        """The TLS context for managers over the network."""
+        """Return the TLS context for connecting to remote managers."""
 
     def known_keys(self) -> list[str]:
-        """Digests of the cluster's keys that the node holds, as a manager."""
+        """Return the digests of the cluster keys that this node holds as a manager."""
 
     def tls_info(self) -> TLSInfo | None:
-        """Whom this node trusts, and who issued its certificate; None without one."""
+        """Return the node's trust root and certificate issuer, or None if it has no certificate."""
 
     def data_path(self) -> str:
-        """The address at which this node takes in the cluster's networks; empty where it is a cluster of its own."""
+        """Return the node's address for overlay traffic, or "" if it is standalone."""
 
     def apply_update(self, message: MembershipMessage) -> None:
-        """A manager says what the node is wanted as."""
+        """Apply a membership update from a manager, such as the node's desired role."""
 
     def set_session_refusal(self, reason: str) -> None:
-        """Managers do not take this node in, for this reason; empty once one does."""
+        """Record why managers refuse this node's sessions, or "" once one accepts."""
 
     def wait_for_change(self) -> Coroutine[Any, Any, object]:
-        """Return once the node is another one, or in another cluster: its sessions must begin anew."""
+        """Wait until the node's identity or cluster changes, which requires a new session."""

@@ -1,7 +1,6 @@
-"""The worker's side of the control plane: one session with a manager at a time, and the tasks that come of it.
+"""Implements the worker's side of the control plane: one manager session at a time, and the components that act on it.
 
-What managers assign goes its way through intake.py. Which manager it is, dialing.py finds out; which cluster, the
-SessionMembership says.
+`SessionMembership` determines the cluster, `ManagerDialer` picks the manager, and `AssignmentProcessor` handles what it assigns.
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ async def _no_findings(_: bool) -> Sequence[Finding]:
 
 
 class ManagerSession:
-    """`run()` until cancelled. Stopping it touches no container."""
+    """Maintains the manager session and runs this node's tasks until `run` is canceled. Canceling leaves containers running."""
 
     def __init__(
         self,
@@ -72,12 +71,12 @@ class ManagerSession:
         self._host = host or ContainerHost(engine, self._lease, volumes)
         self._metrics = measures or SessionMetrics()
         self._sharing = sharing
-        self._set_registry_holds = hold  # is told what of the registry the node is to keep
+        self._set_registry_holds = hold  # receives the registry content to keep
         self._volume_remover = leaving
         self._usage = usage
-        self._set_backup_plans = plans  # is told which volumes the node saves, and where
+        self._set_backup_plans = plans  # receives placements and backup targets
         self._volumes = volumes
-        self._checkup = checkup  # finds what is wrong with the node beside its network
+        self._checkup = checkup  # runs the node's non-network doctor checks
         self._assignment_set = AssignmentSet(settings.root / "session" / "assignments")
         self._outbox = StatusOutbox()
         self._last_error = ""  # why the last session ended
@@ -131,16 +130,18 @@ class ManagerSession:
                     self._removal_done.set()
 
     async def remove_all_tasks(self) -> None:
-        """For a node that leaves its cluster: end and remove its tasks; return once their containers and networks are gone.
+        """Stop and remove all tasks because the node is leaving its cluster.
 
-        There is no session meanwhile; the next one is with whatever managers the node has then.
+        Return once their containers and networks are deleted.
+
+        There is no session during the removal. The next one uses the managers that the node has afterward.
         """
         self._removal_done.clear()
         self._removal_requested.set()
         await self._removal_done.wait()
 
     async def _run_until_reset(self, agent: Agent, intake: AssignmentProcessor) -> None:
-        """Sessions for as long as the node is who it is, in the cluster where it is."""
+        """Keep a session open until the node's identity or cluster changes, or its tasks are to be removed."""
         await _race(
             self._membership.wait_for_change(), self._removal_requested.wait(), self._keep_connected(agent, intake)
         )
@@ -168,7 +169,7 @@ class ManagerSession:
             _reraise_cancellation()
 
     def _log_session_end(self, link: ManagerConnection, error: BaseException, node_id: str) -> None:
-        """That managers come and go is no trouble; that they refuse this node is, and is told once."""
+        """Log why a session ended. Lost connections are routine; errors such as a refusal are logged once as a warning."""
         tell = log.warning if isinstance(error, ShoalError) and str(error) != self._last_error else log.info
         self._last_error = str(error)
         if isinstance(error, SessionRefused):
@@ -193,7 +194,7 @@ class ManagerSession:
             raise
 
     def _record_refusal(self, node_id: str, reason: str) -> None:
-        """Not told of who has begun another life meanwhile."""
+        """Record a refusal, unless the node's ID has changed since the attempt."""
         if node_id == self._membership.node_id:
             self._membership.set_session_refusal(reason)
 
@@ -226,7 +227,7 @@ class ManagerSession:
         )
 
     def _urgent_fields(self) -> object:
-        """What managers have to hear of at once."""
+        """Return the parts of the node description whose changes must be reported immediately."""
         sharing = self._sharing.address if self._sharing is not None else ""
         member, networks = self._membership, self._networks
         return (
@@ -242,7 +243,7 @@ class ManagerSession:
     async def _run_session(
         self, link: ManagerConnection, agent: Agent, intake: AssignmentProcessor, dialer: ManagerDialer
     ) -> None:
-        """Raises Unavailable or ConnectionError when the session has ended."""
+        """Exchange messages with the manager. Raises Unavailable or ConnectionError when the session ends."""
         self._assignment_set.begin_session()
         link.heartbeat_timestamp, link.on_leader_ack = self._lease.heartbeat_timestamp, intake.record_leader_ack
         async with asyncio.TaskGroup() as group:
@@ -269,7 +270,7 @@ class ManagerSession:
     async def _handle_doctor_request(
         self, request: wire.NetworkRequest, link: ManagerConnection, intake: AssignmentProcessor
     ) -> None:
-        """Once what came before the question is done, or was tried."""
+        """Respond to a doctor request, after all earlier assignments have been applied or attempted."""
         digest = self._assignment_set.digest()
         await link.send(await build_doctor_report(self._networks, request, digest, intake.wait_applied, self._checkup))
         if request.digest not in ("", digest):
@@ -306,7 +307,7 @@ class ManagerSession:
                 self._drainer.receive(message)
 
     async def _ack_endpoints(self, link: ManagerConnection, intake: AssignmentProcessor) -> None:
-        """Tell the manager how far its words about services' endpoints are done."""
+        """Acknowledge service endpoint updates to the manager as they are programmed."""
         self._drainer.begin_session(link.send)
         async for sequence in intake.endpoints_applied():
             await link.send(wire.EndpointsApplied(sequence=sequence))
@@ -317,14 +318,14 @@ class ManagerSession:
 
 
 def _reraise_cancellation() -> None:
-    """A TaskGroup that fails while it is being cancelled tells of its failure alone (Python 3.11)."""
+    """Restore a pending cancellation. In Python 3.11, a TaskGroup that fails while being canceled raises only the failure."""
     task = asyncio.current_task()
     if task is not None and task.cancelling():
         raise asyncio.CancelledError
 
 
 async def _race(*works: Awaitable[object]) -> None:
-    """Until one of them ends; the others are cancelled. Raises what it raised."""
+    """Wait for the first awaitable to finish, propagate its exception, and cancel the others."""
     tasks = [asyncio.ensure_future(work) for work in works]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

@@ -1,4 +1,4 @@
-"""What this node tells the managers of itself."""
+"""Builds the description of this node that is reported to the managers."""
 
 from __future__ import annotations
 
@@ -21,7 +21,6 @@ _PLUGINS = {
 
 
 def describe_local_node(settings: Settings) -> NodeDescription:
-    """The node as it is now."""
     labels = dict(label.partition("=")[::2] for label in settings.labels)
     plugins = [Plugin(type=kind, name=name) for kind, names in _PLUGINS.items() for name in names]
     return NodeDescription(

@@ -1,4 +1,4 @@
-"""Answers a manager's question about this node's network, or about the whole node."""
+"""Responds to a manager's doctor requests, which cover this node's network or the whole node."""
 
 from __future__ import annotations
 
@@ -14,9 +14,7 @@ from common.errors import ShoalError
 from common.wire import NetworkReport, NetworkRequest
 from worker.network.base import Networks
 
-NETWORK_CHECK_TIMEOUT = (
-    45.0  # seconds for the network of a node that is looked at as a whole: managers give up the node after 60
-)
+NETWORK_CHECK_TIMEOUT = 45.0  # seconds, in a whole-node check; managers give up after 60
 
 
 async def build_doctor_report(
@@ -26,7 +24,7 @@ async def build_doctor_report(
     settled: Callable[[], Awaitable[object]],
     checkup: Callable[[bool], Awaitable[Sequence[Finding]]],
 ) -> NetworkReport:
-    """The answer, once what came before the question is `settled`. Of a whole node, also where its network hangs."""
+    """Build the report once earlier assignments have `settled`. A whole-node check responds even if the network check hangs."""
     if not request.whole:
         await settled()
         return await build_network_report(networks, request, digest)
@@ -44,7 +42,7 @@ async def build_doctor_report(
 
 
 async def build_network_report(networks: Networks, request: NetworkRequest, digest: str) -> NetworkReport:
-    """`digest` is of the assignments that the worker held when the question came."""
+    """Diagnose the networks. `digest` identifies the assignments that the worker held when the request arrived."""
     try:
         names, found = await networks.diagnose(request.networks, repair=request.repair)
     except (ShoalError, OSError) as error:

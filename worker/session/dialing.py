@@ -1,8 +1,7 @@
-"""Finding a manager: this node's own first, then the others in random order, until one of them takes the session in.
+"""Connects to a manager: the local one first, then the others in random order, until one accepts the session.
 
-Managers are tried one after the other, but none is waited for long: while one hangs the next is tried beside it, and the
-first that welcomes the node has it. A try goes on while others begin: a manager that all nodes come to at once is slow, and
-would be slower if each of them gave up and came again.
+Attempts are staggered and overlap, and the first to succeed wins. A slow attempt is not abandoned: a manager that all nodes
+reconnect to simultaneously is slow, and would be slower still if they kept retrying.
 """
 
 from __future__ import annotations
@@ -19,47 +18,48 @@ from common.backoff import Backoff
 from common.errors import ShoalError
 from worker.session.link import ManagerConnection
 
-STAGGER_DELAY = 0.25  # seconds that a manager is waited for before the next one is tried beside it
-HANDSHAKE_TIMEOUT = 30.0  # seconds: for one manager's Welcome
-RETRY_BACKOFF = (0.05, 2.0)  # seconds: between rounds, at first and at most
+STAGGER_DELAY = 0.25  # seconds before the next manager is tried in parallel
+HANDSHAKE_TIMEOUT = 30.0  # seconds
+RETRY_BACKOFF = (0.05, 2.0)  # initial and maximum seconds between rounds
 SESSION_ERRORS = (ShoalError, OSError, aiohttp.ClientError, msgspec.MsgspecError)
 
-ConnectFunction = Callable[[str, float], Awaitable[ManagerConnection]]  # address, seconds
+ConnectFunction = Callable[[str, float], Awaitable[ManagerConnection]]  # address, timeout in seconds
 DialAttempts = dict[str, asyncio.Task[ManagerConnection | None]]  # by address
 
 log = structlog.get_logger()
 
 
 class ManagerDialer:
-    """`open` makes one session; `managers` says where, best first."""
+    """Establishes sessions. `managers` returns the addresses in order of preference, and `open` connects to one."""
 
     def __init__(self, managers: Callable[[], Sequence[str]], open: ConnectFunction) -> None:
         self._managers = managers
         self._connect = open
-        self._previous_manager = ""  # the manager of the last session
+        self._previous_manager = ""  # manager of the previous session
         self._backoff = Backoff(*RETRY_BACKOFF, 1.5)
         self._logged_error = ""
 
     def mark_success(self) -> None:
-        """The present session is a good one: the next search begins fresh."""
+        """Reset the backoff, because the current session has proved to work."""
         self._backoff.reset()
         self._logged_error = ""
 
     async def dial(self) -> ManagerConnection:
-        """A session with any manager, however long that takes."""
-        await asyncio.sleep(self._backoff.delay * random.random())  # all of a lost manager's workers come at once
+        """Return a connection to any manager, retrying indefinitely."""
+        # jitter: a failed manager's workers all reconnect together
+        await asyncio.sleep(self._backoff.delay * random.random())
         tries: DialAttempts = {}
         try:
             while (link := await self._dial_round(tries)) is None:
                 self._backoff.next_delay()
-            self._backoff.next_delay()  # unless this session works
+            self._backoff.next_delay()  # undone by mark_success
             self._previous_manager = link.address
             return link
         finally:
             await _cancel_attempts(tries.values())
 
     async def _dial_round(self, tries: DialAttempts) -> ManagerConnection | None:
-        """Try each manager that is not being tried, then pause: the first session that one of them grants."""
+        """Start an attempt for each manager that has none, then back off. Return the first connection made in that time, if any."""
         for address in order_managers(self._managers(), self._previous_manager):
             if address not in tries:
                 tries[address] = asyncio.create_task(self._try_connect(address), name="dial a manager")
@@ -79,7 +79,10 @@ class ManagerDialer:
             return None
 
     def _log_failure(self, address: str, error: Exception) -> None:
-        """A reason is told once. That a manager is not there yet is no news: a node's own starts beside its worker."""
+        """Log each distinct error once as a warning.
+
+        Connection failures are expected: the local manager starts in parallel with the worker.
+        """
         reason = str(error) or type(error).__name__
         tell = log.warning if isinstance(error, ShoalError) and reason != self._logged_error else log.debug
         tell("no session", manager=address, error=reason)
@@ -90,8 +93,10 @@ class ManagerDialer:
 async def _first_connection(
     tries: DialAttempts, seconds: float, newest: asyncio.Task[ManagerConnection | None] | None = None
 ) -> ManagerConnection | None:
-    """The session of the first try that brings one within `seconds`; None as well once the `newest` try has failed. Tries that
-    ended leave the `tries`."""
+    """Return the first connection made within `seconds`, or None on timeout or once `newest` fails.
+
+    Remove finished attempts from `tries`.
+    """
     end = asyncio.get_running_loop().time() + seconds
     while tries and (newest is None or not newest.done()):
         left = end - asyncio.get_running_loop().time()
@@ -116,7 +121,7 @@ async def _cancel_attempts(tries: Iterable[asyncio.Task[ManagerConnection | None
 
 
 def order_managers(managers: Sequence[str], lost: str) -> list[str]:
-    """The node's own manager first, the others as chance has it; the one whose session ended just now last of all."""
+    """Put the local manager first and shuffle the others, but move `lost`, whose session just ended, to the end."""
     others = [address for address in managers if not address.startswith("unix://")]
     random.shuffle(others)
     own = [address for address in managers if address.startswith("unix://")]

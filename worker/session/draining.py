@@ -1,8 +1,8 @@
-"""The last word before a task is stopped: that no node of the cluster leads new connections to it any more.
+"""Waits, before a task is stopped, until no node in the cluster routes new connections to it.
 
-This node was told that the task leaves its services in the same message that told it to stop the task, or has itself told that the task is
-restarted; it asks its manager whether all others have done the same (wire.Drain). Without an answer within LIMIT, or without a manager, the
-task is stopped all the same.
+This node already knows that the task is leaving its services: the stop arrived in the same message, or the node itself reported a
+restart. It asks the manager (wire.Drain) whether all other nodes have caught up. If there is no manager, or no response within
+DRAIN_TIMEOUT, the task is stopped anyway.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from contextlib import suppress
 from common import wire
 from common.singleflight import Singleflight
 
-DRAIN_TIMEOUT = 6.0  # seconds; managers answer within less
+DRAIN_TIMEOUT = 6.0  # seconds; longer than managers take to respond
 
 Send = Callable[[wire.Message], Awaitable[None]]
 
 
 class ConnectionDrainer:
-    """`caught_up`: returns once this node has programmed what it was told; `sent`: once what it has to tell is on its way."""
+    """Sends drain requests. `caught_up` waits until this node has programmed its endpoints, and `sent` until its statuses are sent."""
 
     def __init__(self, caught_up: Callable[[], Awaitable[None]], sent: Callable[[], Awaitable[None]]) -> None:
         self._wait_programmed = caught_up
@@ -29,17 +29,16 @@ class ConnectionDrainer:
         self._send: Send | None = None
         self._in_session = asyncio.Event()
         self._left_cluster = False
-        self._last_request_unanswered = False  # the last question had no answer
+        self._last_request_unanswered = False
         self._request_id = 0
         self._response: asyncio.Future[bool] | None = None
 
     def begin_session(self, send: Send) -> None:
-        """A session."""
         self._send, self._left_cluster = send, False
         self._in_session.set()
 
     def leave_cluster(self) -> None:
-        """The node leaves its cluster: nobody is there to be asked until the next session."""
+        """Skip drain requests until the next session, because the node is leaving its cluster."""
         self._left_cluster = True
 
     def end_session(self) -> None:
@@ -52,13 +51,13 @@ class ConnectionDrainer:
             self._resolve_request(True)
 
     async def wait_drained(self) -> None:
-        """Return once nobody leads new connections to what this node was told to stop, or has told of, before this call."""
+        """Wait until no node routes new connections to the tasks that were ordered to stop, or reported, before this call."""
         await self._wait_programmed()
         if not self._left_cluster:
             await self._requests.join()
 
     async def _request_drain(self) -> None:
-        if self._last_request_unanswered and self._send is None:  # nobody has come since
+        if self._last_request_unanswered and self._send is None:  # no manager has connected since
             return
         self._last_request_unanswered = True
         with suppress(TimeoutError):
@@ -68,7 +67,7 @@ class ConnectionDrainer:
                 self._last_request_unanswered = False
 
     async def _send_request(self) -> bool:
-        """False where there is no session, or it ends meanwhile."""
+        """Send one request. Return False if there is no session, or if it ends before the response."""
         await self._wait_statuses_sent()
         if (send := self._send) is None:
             return False
@@ -78,7 +77,7 @@ class ConnectionDrainer:
             await send(wire.Drain(id=self._request_id))
         except ConnectionError:
             self._resolve_request(False)
-            self._in_session.clear()  # its end is on the way
+            self._in_session.clear()  # the session is about to end
         return await self._response
 
     def _resolve_request(self, answer: bool) -> None:

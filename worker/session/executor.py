@@ -1,7 +1,7 @@
-"""Does the reconciler's actions: bounded concurrency, every result comes back as an event.
+"""Executes the reconciler's actions with bounded concurrency, and reports each result as an event.
 
-Order per task is the reconciler's (one action under way per task). Stopping and removing are tried until they succeed,
-because a container that cannot be removed must not be forgotten; preparing and starting fail once, with the reason.
+The reconciler orders each task's actions by issuing one at a time. Stop and remove are retried until they succeed, so that no
+container is leaked. The other actions are attempted once, and their error is reported.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ from worker.session.base import ObservedContainer, TaskHost
 from worker.session.measures import SessionMetrics
 
 STARTS_PER_CPU = 4
-RETRY_BACKOFF = (0.5, 30.0)  # seconds: first and longest pause before a stop or remove is tried again
+RETRY_BACKOFF = (0.5, 30.0)  # initial and maximum seconds, for stop and remove
 
 log = structlog.get_logger()
 
 
 class Executor:
-    """Runs actions in the caller's TaskGroup; `report` receives each action's Done.
+    """Runs actions in the caller's TaskGroup and passes each result to `report`.
 
-    `drained` is waited for before a task is stopped: it returns once no new connections are led to the task.
+    `drained` is awaited before a task is stopped. It returns once no new connections are routed to the task.
     """
 
     def __init__(
@@ -54,7 +54,7 @@ class Executor:
         self._group.create_task(self._run(action), name=f"{action.kind} task {action.task_id}")
 
     async def _run(self, action: TaskAction) -> None:
-        """Whatever is logged on the way says for which task."""
+        """Execute the action with the task and service IDs bound to all log entries."""
         task = action.task or self._assignments().tasks.get(action.task_id)
         about = {"task": action.task_id, "service": task.service_id} if task else {"task": action.task_id}
         with bound_contextvars(**about):

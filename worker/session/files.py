@@ -1,6 +1,8 @@
-"""Secrets and configs as files: one tmpfs per task below the state folder, bound file by file into its container.
+"""Provides secrets and configs as files, on one tmpfs per task in the state directory.
 
-The data never touches a disk. The tmpfs outlives the daemon, as its container does, and goes with the task.
+Each file is bind-mounted into the container.
+
+The data is never written to disk. Like the container, the tmpfs survives a daemon restart. It is removed with the task.
 """
 
 from __future__ import annotations
@@ -28,14 +30,14 @@ from worker.session.templates import TemplateContext, build_template_context
 from worker.session.translate import container_spec
 
 SECRETS_DIR = "/run/secrets"
-_SIGNAL_PENDING_MARKER = "news"  # beside the files of a task that has to be told of their new content
-FILE_LEASE_TIMEOUT = 5.0  # seconds for those who read a file that is to be renewed; some programs keep it open for ever
+_SIGNAL_PENDING_MARKER = "news"  # exists while the task has not been signaled about changed files
+FILE_LEASE_TIMEOUT = 5.0  # seconds to wait for readers; some applications never close the file
 _FILE_LEASE_POLL_INTERVAL = 0.001  # seconds
 
 
 @dataclass(frozen=True)
 class TaskFile:
-    """One file of a task: its place in the container, its owner and mode, its content."""
+    """Describes one secret or config file: its path in the container, its owner and mode (`target`), and its content."""
 
     target: FileTarget
     path: str
@@ -43,13 +45,13 @@ class TaskFile:
 
 
 class TaskFiles:
-    """`folder` holds one mount point per task that has files."""
+    """Manages tasks' secret and config files. `folder` holds one mount point per task that has any."""
 
     def __init__(self, folder: Path) -> None:
         self._directory = folder
 
     def write(self, task: Task, assignments: Assignments, node: NodeDescription) -> list[Mount]:
-        """Make the task's files; return their mounts. Blocks shortly. Raises NotFound, InvalidArgument."""
+        """Create the task's files and return their mounts. This blocks briefly. Raises NotFound or InvalidArgument."""
         files = list(task_files(task, assignments, node))
         if not files:
             return []
@@ -61,7 +63,10 @@ class TaskFiles:
         return [_create_file(place / str(number), file) for number, file in enumerate(files)]
 
     async def refresh(self, task: Task, assignments: Assignments, node: NodeDescription) -> bool:
-        """Write what changed into the files as they are mounted. True until `told`, also after the daemon's end, where anything did."""
+        """Rewrite changed files in place.
+
+        Return whether the task must be signaled, which stays true across restarts until `mark_signaled`.
+        """
         place = self._directory / task.id
         for number, file in enumerate(task_files(task, assignments, node)):
             path = place / str(number)
@@ -71,11 +76,11 @@ class TaskFiles:
         return (place / _SIGNAL_PENDING_MARKER).exists()
 
     def mark_signaled(self, task_id: str) -> None:
-        """The task knows of its renewed files."""
+        """Record that the task has been signaled about its changed files."""
         (self._directory / task_id / _SIGNAL_PENDING_MARKER).unlink(missing_ok=True)
 
     def remove(self, task_id: str) -> None:
-        """Idempotent; also for a task that never had files."""
+        """Remove the task's files, if it has any."""
         place = self._directory / task_id
         while os.path.ismount(place):
             unmount(str(place), MNT_DETACH)
@@ -83,7 +88,7 @@ class TaskFiles:
             shutil.rmtree(place)
 
     def task_ids(self) -> list[str]:
-        """The tasks that have files now."""
+        """Return the IDs of the tasks that have files."""
         return [path.name for path in self._directory.iterdir()] if self._directory.exists() else []
 
 
@@ -99,7 +104,7 @@ def _create_file(path: Path, file: TaskFile) -> Mount:
 
 
 async def _overwrite(path: Path, data: bytes) -> None:
-    """The same file, for that is what is mounted: the container would not see another one of its name."""
+    """Overwrite the file in place. The bind mount pins its inode, so the container would not see a replacement."""
     with path.open("r+b", buffering=0) as file:
         with suppress(TimeoutError):
             async with asyncio.timeout(FILE_LEASE_TIMEOUT):
@@ -109,8 +114,9 @@ async def _overwrite(path: Path, data: bytes) -> None:
 
 
 async def _acquire_write_lease(file: BinaryIO) -> None:
-    """Return once nobody else has the file open. Who opens it from then on waits until it is closed here, so nobody reads half of it."""
-    fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)  # the kernel tells who waits, by SIGIO, which would end the daemon
+    """Wait until no other process has the file open. Later opens block until it is closed here, so readers never see a partial write."""
+    # a lease break sends SIGIO by default, which would kill the daemon
+    fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
     while True:
         with suppress(OSError):
             fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
@@ -125,7 +131,7 @@ def _parse_owner_id(text: str) -> int:
 
 
 def task_files(task: Task, assignments: Assignments, node: NodeDescription) -> Iterator[TaskFile]:
-    """Pure: the files that the task's spec asks for, templates filled in."""
+    """Yield the files that the task's spec requests, with templates expanded. This does no I/O."""
     spec = container_spec(task)
     secrets = {
         ref.secret_id: _get_assigned(assignments.secrets, ref.secret_id, "secret", ref.secret_name)
@@ -154,7 +160,7 @@ def _get_assigned(assigned: Mapping[str, Secret | Config], id: str, kind: str, n
 
 @dataclass(frozen=True)
 class _Renderer:
-    """Fills in the templates of one task's secrets and configs, which may include each other by target name."""
+    """Expands the templates in one task's secrets and configs, which can include each other by target name."""
 
     task: Task
     spec: ContainerSpec

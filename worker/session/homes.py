@@ -1,7 +1,7 @@
-"""Volumes that have a home in the cluster, as this node's tasks meet them.
+"""Coordinates this node's tasks with volume placements, and reports the state of local volumes to the managers.
 
-A task begins once its volumes may be used here, and ends where their home is another node by now. A volume that moves is handed over once
-nobody uses it. What is here of volumes, the managers hear. Copies themselves are worker/copies'.
+A task starts only when its volumes are usable here, and is shut down when their primary moves to another node. A volume that is
+being moved is handed over once no container uses it. Replication itself is in worker/copies.
 """
 
 from __future__ import annotations
@@ -26,11 +26,9 @@ from worker.engine.container.signals import RecurringEvent
 from worker.node.node import Engine
 from worker.session.naming import TASK_NAME_LABEL
 
-REPORT_BATCH_DELAY = 0.2  # seconds that news waits for company
-HANDOVER_POLL_INTERVAL = (
-    0.05  # seconds between looks at whether tasks with a volume have ended: the service is down meanwhile
-)
-HANDOVER_RETRY_DELAY = 0.5  # the same where something else keeps a volume from moving
+REPORT_BATCH_DELAY = 0.2  # seconds
+HANDOVER_POLL_INTERVAL = 0.05  # seconds; short, because the service is down during a handover
+HANDOVER_RETRY_DELAY = 0.5  # seconds, after an error
 
 BackupStateSource = Callable[[], Mapping[str, VolumeState]]
 
@@ -38,8 +36,11 @@ log = structlog.get_logger()
 
 
 class TaskVolumes:
-    """`run()` for as long as the worker runs, `serve()` during a session. `node_id`: this node's own at present. `saved`:
-    what there is to say of volumes' backups."""
+    """Gates tasks on their volumes and hands over moving volumes.
+
+    Call `run` for the worker's lifetime and `serve` for each session. `node_id` returns the current node ID, and `saved` returns
+    the backup state of each volume.
+    """
 
     def __init__(
         self, engine: Engine, copies: VolumeReplicator, node_id: Callable[[], str], saved: BackupStateSource = dict
@@ -48,18 +49,17 @@ class TaskVolumes:
         self._replicator = copies
         self._node_id = node_id
         self._get_backup_states = saved
-        self._placements: Mapping[str, VolumeHome] = {}  # by volume
+        self._placements: Mapping[str, VolumeHome] = {}  # by volume name
         self._tasks: Mapping[str, Task] = {}
         self._placements_changed = asyncio.Event()
-        self._wake_waiters: RecurringEvent[None] = (
-            RecurringEvent()
-        )  # for tasks that wait: new assignments, or the end of earlier tasks
-        self._completed_handovers: dict[str, int] = {}  # closings after which all was handed over
+        # fires on new assignments and when predecessors exit
+        self._wake_waiters: RecurringEvent[None] = RecurringEvent()
+        self._completed_handovers: dict[str, int] = {}  # `closing` number of each volume's last completed handover
         self._handover_errors: dict[str, str] = {}
         self.free_space = FreeSpaceReporter(lambda: available_replica_space(engine.volumes.replicas_dir.parent))
 
     def set_desired(self, assignments: wire.Assignments) -> wire.Assignments:
-        """Take the homes over. Return the assignments with an end to tasks whose volume is at home elsewhere."""
+        """Apply the placements. Return the assignments, with tasks set to SHUTDOWN if their volume's primary is another node."""
         self._placements = {home.spec.name: home for home in assignments.homes.values()}
         self._replicator.set_desired(assignments.homes, assignments.tasks)
         self._placements_changed.set()
@@ -74,18 +74,21 @@ class TaskVolumes:
         return replace(assignments, tasks=self._tasks) if gone else assignments
 
     async def ensure_ready(self, task: Task, volumes: Iterable[str]) -> None:
-        """Return once the task may use these volumes here. Raises Unavailable."""
+        """Wait until the task may use these volumes on this node. Raises Unavailable."""
         followed = _pinned_volumes(task)
         known = [(name, self._placements[name]) for name in volumes if name in self._placements]
         names = [name for name, home in known if name in followed or home.node_id == self._node_id()]
-        await self._replicator.ensure_ready(())  # after the daemon's start, nobody knows yet which copies are here
+        await self._replicator.ensure_ready(())  # wait for the replica store to load after startup
         for name in names:
             self._check_not_lost(self._placements[name])
         await self._replicator.ensure_ready(names)
 
     async def wait_for_predecessor(self, container: Container) -> None:
-        """Return once no earlier task of its slot writes to its volumes any more. Managers do not wait for the end of a task whose node
-        they had lost: that node hears of both at once when it is back. Raises Unavailable where the task is to end itself by then."""
+        """Wait until no earlier task of the same slot writes to the container's volumes.
+
+        Managers do not wait for a task on an unreachable node to stop, so a node that reconnects receives the stop and the
+        successor together. Raises Unavailable if the waiting task is itself shut down.
+        """
         names = [point.name for point in container.record.mounts if point.rw and point.name in self._placements]
         slot = _slot_name(container)
         before = [
@@ -111,19 +114,19 @@ class TaskVolumes:
         return task is None or task.desired_state.order >= TaskState.SHUTDOWN.order
 
     def _check_not_lost(self, home: VolumeHome) -> None:
-        """What was removed here, or lost with a disk, must not begin anew and replace the copies."""
+        """Raise Unavailable if the primary's data was deleted or lost, so that a new, empty volume cannot overwrite the replicas."""
         if home.states and home.node_id == self._node_id() and not self._replicator.states()[home.spec.name].number:
             name = home.spec.name
             raise Unavailable(f"volume {name} is not here any more: a copy takes its place soon", ("volume", name))
 
     def request_report(self) -> None:
-        """A task may have made a volume."""
+        """Trigger a state report, because a task may have created a volume."""
         self._replicator.changed.set()
 
-    # -- to the managers
+    # -- reporting
 
     async def serve(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:
-        """Tell all, and then what changes."""
+        """Send the state of all volumes, and then each change."""
         await self._replicator.ensure_ready(())
         told: dict[str, tuple[VolumeState, bool]] = {}
         while True:
@@ -151,10 +154,10 @@ class TaskVolumes:
             state, handed=handed, trouble=trouble, backed_up=backed_up, saving=saved.saving, saved=saved.saved
         )
 
-    # -- volumes that move
+    # -- planned moves
 
     async def run(self) -> None:
-        """Hand over what is closed, for ever."""
+        """Hand over each volume that the managers have closed for a move."""
         async with asyncio.TaskGroup() as group:
             under_way: dict[tuple[str, int], asyncio.Task[None]] = {}
             while True:
@@ -185,7 +188,7 @@ class TaskVolumes:
             self._replicator.changed.set()
 
     async def _try_handover(self, home: VolumeHome) -> bool:
-        """Whether the next home has all of it now."""
+        """Run the final sync if no container uses the volume. Return whether the next primary now has all its data."""
         name = home.spec.name
         if name not in {info.name for info in self._engine.volumes.list()}:
             return True
@@ -216,11 +219,14 @@ async def _wait_for_exit(containers: Iterable[Container]) -> None:
 
 
 def _slot_name(container: Container) -> str:
-    return container.labels.get(TASK_NAME_LABEL, "").rpartition(".")[0]  # of SERVICE.SLOT.ID
+    return container.labels.get(TASK_NAME_LABEL, "").rpartition(".")[0]  # the name is SERVICE.SLOT.ID
 
 
 def _pinned_volumes(task: Task) -> set[str]:
-    """Names of the volumes that the task must not use where they are not at home: all of `shoal up`, else those whose data is cared for."""
+    """Return the volumes that the task may use only on their primary.
+
+    These are all volumes of a `shoal up` project, and otherwise those that have Shoal's volume labels.
+    """
     container = task.spec.container_spec if task.spec else None
     follows = COMPOSE_MODE_LABEL in (task.service_annotations or {})
     mounts = container.mounts if container and task.slot else ()

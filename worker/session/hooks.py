@@ -1,8 +1,8 @@
-"""Commands that run in a task's container after each start and before each stop, with the failures that `docker compose` has.
+"""Runs post_start and pre_stop hooks in a task's container, with the failure semantics of `docker compose`.
 
-What is left to run is noted at the container, so that a new daemon finds it. Until the commands after the start are through, the task
-does not count as healthy; where one fails, the task fails. Where one before the stop fails, the container goes on. A user is told so. For
-managers they are tried again, but only for as long as the container may take to stop, since a cluster cannot leave it at that.
+Pending hooks are stored in the container's annotations, so they are known after a daemon restart. A task is not healthy until its
+post_start hooks finish, and fails if one of them does. If a pre_stop hook fails, the container keeps running: a user gets the
+error, while a manager's stop is retried until the container's stop timeout and then proceeds anyway.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from worker.engine.lifecycle.commands import run_container_command
 from worker.engine.lifecycle.stopping import DEFAULT_STOP_TIMEOUT
 from worker.node.node import Engine
 
-POST_START_ANNOTATION, PRE_STOP_ANNOTATION = "shoal.post-start", "shoal.pre-stop"  # annotations
+POST_START_ANNOTATION, PRE_STOP_ANNOTATION = "shoal.post-start", "shoal.pre-stop"
 POST_START_DONE_ANNOTATION = (
-    "shoal.post-start.ran"  # the same for the run that is named first: each further one needs them again
+    "shoal.post-start.ran"  # start time of the run that completed the hooks, then the hooks; later runs repeat them
 )
-POST_START_EVENT = "post_start"  # the event after which a container looks different
+POST_START_EVENT = "post_start"  # published when the post_start hooks finish
 
 log = structlog.get_logger()
 
@@ -35,7 +35,7 @@ def _run_id(container: Container) -> str:
 
 
 def _pending_post_start(container: Container) -> str:
-    """The commands after the start that the present run has not had yet, as they are noted."""
+    """Return the encoded post_start hooks that have not yet completed in the container's current run."""
     notes = container.host.annotations
     run, _, commands = notes.get(POST_START_DONE_ANNOTATION, "").partition(" ")
     return notes.get(POST_START_ANNOTATION, "" if run == _run_id(container) else commands)
@@ -49,11 +49,11 @@ def hook_annotations(spec: ContainerSpec) -> dict[str, str]:
 class LifecycleHooks:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._failures: dict[str, str] = {}  # by container
-        self._stop_deadlines: dict[str, float] = {}  # by container: until when its stop may be put off
+        self._failures: dict[str, str] = {}  # by container ID
+        self._stop_deadlines: dict[str, float] = {}  # by container ID: how long hooks may delay the stop
 
     def is_post_start_pending(self, container: Container) -> bool:
-        """Whether commands after the start are still to run."""
+        """Return whether post_start hooks have yet to complete."""
         return container.running and bool(_pending_post_start(container))
 
     def get_failure(self, container: Container) -> str:
@@ -64,12 +64,12 @@ class LifecycleHooks:
         self._stop_deadlines.pop(container_id, None)
 
     def recover(self, container: Container) -> None:
-        """After the daemon was away: nobody knows what a command has done that ran then."""
+        """Fail the task if a daemon restart interrupted its post_start hooks, because their effect is unknown."""
         if self.is_post_start_pending(container):
             self._failures[container.id] = "the daemon ended before the post_start commands were through"
 
     def launch_post_start(self, container: Container) -> None:
-        """Begin with the commands after the start; the container may be stopped meanwhile."""
+        """Start the post_start hooks in the background, so that they do not block a stop."""
         if self.is_post_start_pending(container):
             self._engine.containers.spawn_background(f"post_start of {container.name}", self.run_post_start(container))
 
@@ -77,7 +77,7 @@ class LifecycleHooks:
         run, commands = _run_id(container), _pending_post_start(container)
         problem = await self._run_all(container, POST_START_ANNOTATION, commands)
         if not container.running or run != _run_id(container) or (problem and container.state.manually_stopped):
-            return  # it was stopped meanwhile
+            return  # stopped while the hooks ran
         if problem:
             self._failures[container.id] = problem
         else:
@@ -87,7 +87,7 @@ class LifecycleHooks:
         self._engine.events.publish("container", POST_START_EVENT, container.id, container.event_attributes)
 
     async def run_pre_stop(self, container: Container) -> None:
-        """For managers. Raises Conflict where a command fails and may be tried again."""
+        """Run the pre_stop hooks for a manager's stop. Raises Conflict if one fails and there is still time to retry."""
         limit = self._stop_deadlines.setdefault(container.id, _pre_stop_deadline(container))
         if problem := await self._run_pre_stop_until(container, limit):
             if asyncio.get_running_loop().time() < limit:
@@ -95,12 +95,12 @@ class LifecycleHooks:
             log.warning("stopped in spite of its pre_stop commands", container=container.name, reason=problem)
 
     async def run_manual_pre_stop(self, container: Container) -> None:
-        """Raises Conflict where a command fails."""
+        """Run the pre_stop hooks for a user's stop. Raises Conflict if one fails."""
         if problem := await self._run_pre_stop_until(container, _pre_stop_deadline(container)):
             raise Conflict(f"not stopped: {problem}", ("container", container.id))
 
     async def _run_pre_stop_until(self, container: Container, limit: float) -> str:
-        """What keeps it from being stopped."""
+        """Run the pre_stop hooks until `limit`. Return the error that prevents the stop, or ""."""
         commands = container.host.annotations.get(PRE_STOP_ANNOTATION)
         if not commands or not container.running or self.get_failure(container):
             return ""
@@ -112,7 +112,7 @@ class LifecycleHooks:
         return problem if container.running else ""
 
     async def _run_all(self, container: Container, name: str, commands: str) -> str:
-        """The first problem, "" where there is none."""
+        """Run the hooks in order. Return the first error, or ""."""
         try:
             hooks = msgspec.json.decode(commands, type=list[Hook])
         except msgspec.DecodeError as error:
@@ -135,5 +135,5 @@ class LifecycleHooks:
 
 
 def _pre_stop_deadline(container: Container) -> float:
-    """Until when the commands before a stop that begins now may take, by the event loop's clock."""
+    """Return the deadline, in event loop time, for pre_stop hooks that start now."""
     return asyncio.get_running_loop().time() + max(container.config.stop_timeout or 0, DEFAULT_STOP_TIMEOUT)

@@ -1,4 +1,4 @@
-"""The real TaskHost: tasks' containers through the engine, found again by their labels."""
+"""Implements TaskHost on top of the container engine."""
 
 from __future__ import annotations
 
@@ -29,16 +29,17 @@ from worker.session.last_words import read_exit_message
 from worker.session.naming import claim_container_name
 from worker.session.templates import build_template_context, task_name
 
+# events that change the observed state, besides health_status
 STATE_CHANGE_EVENTS = (
     "start",
     "die",
     "destroy",
     POST_START_EVENT,
-)  # events after which a container looks different; health's have a suffix
+)
 
 
 class ContainerHost:
-    """Knows each task's container by the label that it carries; `observe()` before anything else."""
+    """Manages task containers, which it identifies by label. Call `observe` before any other method."""
 
     def __init__(self, engine: Engine, lease: VolumeLease, volumes: TaskVolumes | None = None) -> None:
         self._engine = engine
@@ -113,7 +114,7 @@ class ContainerHost:
     async def refresh_files(self, task: Task, assignments: Assignments) -> ObservedContainer:
         id = self._container_id(task.id)
         if await self._files.refresh(task, assignments, describe_local_node(self._engine.settings)):
-            with suppress(Conflict):  # it does not run, and reads them when it starts
+            with suppress(Conflict):  # not running: it reads the files when it starts
                 await self._containers.kill(id, translate.container_spec(task).on_change)
             self._files.mark_signaled(task.id)
         return await self._with_exit_message(self._inspect(id))
@@ -122,7 +123,7 @@ class ContainerHost:
         try:
             container = self._containers.get(self._container_id(task_id))
             async with container.lock:
-                pass  # a start that is under way gets to its run, which can be stopped
+                pass  # let a start in progress finish, so that it can be stopped
             await self._hooks.run_pre_stop(container)
             await self._containers.stop_permanently(container.id)
             return await self._with_exit_message(self._inspect(self._container_id(task_id)))
@@ -138,7 +139,7 @@ class ContainerHost:
         self._files.remove(task_id)
 
     async def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:
-        """Follows the engine's events; where they come too fast to follow, looks at all containers anew."""
+        """Follow the engine's events. If the subscription falls behind, rescan all containers."""
         since = self._observed_at_ns
         while True:
             async for event in self._engine.events.subscribe(since_nano=since):
@@ -179,7 +180,7 @@ class ContainerHost:
             return None
 
     async def _with_exit_message(self, seen: ObservedContainer) -> ObservedContainer:
-        """With the last words of a container that failed, or whose health check fails."""
+        """Add the exit message to the state of a container that has failed or is unhealthy."""
         if seen.phase is not ContainerPhase.EXITED and seen.health != "unhealthy":
             return seen
         try:
@@ -193,7 +194,7 @@ class ContainerHost:
     def _inspect(self, id: str) -> ObservedContainer:
         container = self._containers.get(id)
         state, health = container.state, container.state.health.status if container.state.health is not None else ""
-        aside = container.is_alive and container in self._manual_stops  # a stop itself makes health checks fail
+        aside = container.is_alive and container in self._manual_stops  # stopping makes health checks fail
         if aside or (health != "unhealthy" and self._hooks.is_post_start_pending(container)):
             health = "starting"
         return ObservedContainer(
@@ -214,7 +215,7 @@ class ContainerHost:
         )
 
     def _host_ports(self, id: str) -> tuple[PortConfig, ...]:
-        """Host-mode ports as they are bound; only where the sandbox is there."""
+        """Return the bound host-mode ports, or none if the container has no sandbox."""
         sandbox = self._engine.networks.sandbox(id)
         if sandbox is None:
             return ()
@@ -231,7 +232,7 @@ class ContainerHost:
 
 
 def _sole_tcp_port(exposed: Iterable[str]) -> int:
-    """The TCP port, where there is one alone: that is where web addresses lead."""
+    """Return the exposed TCP port if there is exactly one, otherwise 0. It is the default backend port for routes."""
     numbers = [name.removesuffix("/tcp") for name in exposed if name.endswith("/tcp")]
     return int(numbers[0]) if len(numbers) == 1 and numbers[0].isdecimal() else 0
 

@@ -1,4 +1,4 @@
-"""A task's images: taken from the node, or pulled with an account of the service's or the cluster's, as the pull policy says."""
+"""Ensures that a task's images are present, pulling them according to its pull policy with the service's or the cluster's credentials."""
 
 from __future__ import annotations
 
@@ -15,8 +15,10 @@ from worker.session.translate import container_spec
 
 
 async def ensure_task_images(engine: Engine, task: Task, assignments: Assignments) -> None:
-    """That of the container and those mounted in it. Users of stacks name them, and by no id, which could be another stack's. Raises
-    NotFound with the reason."""
+    """Ensure the container's image and any mounted images. Raises NotFound with the reason.
+
+    Tasks of stack-scoped users resolve images by name only, because an ID could refer to another stack's image.
+    """
     spec = container_spec(task)
     for image in (spec.image, *(mount.source for mount in spec.mounts if mount.type == "image")):
         reference = parse_reference(image).with_default_tag()
@@ -30,7 +32,7 @@ async def ensure_task_images(engine: Engine, task: Task, assignments: Assignment
 async def _ensure_image(
     engine: Engine, image: str, reference: Reference, policy: str, accounts: list[Credentials]
 ) -> None:
-    """Pull it where the policy asks for that: by default where it is not here."""
+    """Pull the image if the policy requires it. By default, it is pulled only if it is missing."""
     try:
         engine.images.find(image)
         if policy != "always" or reference.digest:
@@ -49,7 +51,7 @@ async def _ensure_image(
 
 
 def select_credentials(task: Task, assignments: Assignments, reference: Reference) -> list[Credentials]:
-    """Those for the image's registry: the one that came with the service, if it is for this one, then the cluster's."""
+    """Return the credentials to try for the image's registry: the service's own if they match it, then the cluster's."""
     stored = assignments.accounts.get(task.service_id)
     headers = (stored.header, stored.registries.get(reference.domain, "")) if stored else ()
     found = (credentials_from_headers({AUTH_HEADER: header}, reference.domain) for header in headers if header)

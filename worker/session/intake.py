@@ -1,6 +1,6 @@
-"""The way of assignments on this node: from the manager's stream to disk, then to the tasks and the service networks.
+"""Processes assignments from the manager's stream: persists them, then applies them to service networks, volumes and tasks.
 
-Messages that arrive while others are being taken up are taken up together. What the set holds is assignments.py's.
+Messages that arrive during processing are handled together as the next batch.
 """
 
 from __future__ import annotations
@@ -20,14 +20,18 @@ from worker.session.homes import TaskVolumes
 from worker.session.services import ServiceNetworks
 
 log = structlog.get_logger()
-MAX_PENDING_ACKS = 100  # of life that may wait for the disk
+MAX_PENDING_ACKS = 100  # heartbeat acks that may wait for earlier assignments to be persisted
 RegistryHoldsCallback = Callable[[Mapping[str, wire.BlobAssignment]], None]
 VolumeRemovalsCallback = Callable[[Mapping[str, Volume]], None]
 BackupPlansCallback = Callable[[Mapping[str, VolumeHome], Mapping[str, Target]], None]
 
 
 class AssignmentProcessor:
-    """`hold` is told what of the registry the node is to keep, `leave` which volumes it is not, `plan` which it saves, and where."""
+    """Distributes assignments to the node's components.
+
+    `hold` receives the registry content to keep, `leave` the volumes to remove, and `plan` the placements and targets for
+    backups.
+    """
 
     def __init__(
         self,
@@ -48,33 +52,34 @@ class AssignmentProcessor:
         self._set_backup_plans = plan
         self._volumes = volumes
         self._lease = lease
-        self._pending_acks: deque[tuple[int, int, float]] = deque(
-            maxlen=MAX_PENDING_ACKS
-        )  # (session, message, time of the sign of life)
+        # (session, sequence, heartbeat time)
+        self._pending_acks: deque[tuple[int, int, float]] = deque(maxlen=MAX_PENDING_ACKS)
         self._has_updates = asyncio.Event()
-        self._has_updates.set()  # what the last run left on disk
+        self._has_updates.set()  # process what the previous daemon persisted
         self._lock = asyncio.Lock()
-        self._processed_position = (0, 0)  # the last session and message of it that were taken up
+        self._processed_position = (0, 0)  # (session, sequence) last processed
         self._progress = asyncio.Event()
         self._should_resend_statuses = False
 
     def receive(self, message: wire.Complete | wire.Incremental) -> bool:
-        """True for the first message of a session. Raises Gap."""
+        """Accept a message, and return whether it was the session's first. Raises SequenceGap."""
         first = self._assignment_set.apply(message)
         self._should_resend_statuses |= first
         self._has_updates.set()
         return first
 
     async def run(self) -> None:
-        """Take up what arrives, for ever."""
         while True:
             await self._has_updates.wait()
             self._has_updates.clear()
             await self._process()
 
     def record_leader_ack(self, at: float) -> None:
-        """The leader surely knows of the sign of life that told this time. It counts once all is taken up that was told before: a volume
-        may have another home now."""
+        """Queue the leader's acknowledgment of the heartbeat with timestamp `at`.
+
+        It renews the lease only after all earlier assignments have been processed, because they may move a volume to another
+        primary.
+        """
         self._pending_acks.append((self._assignment_set.session, self._assignment_set.sequence, at))
         while self._pending_acks and self._pending_acks[0][:2] <= self._processed_position:
             *_, at = self._pending_acks.popleft()
@@ -82,7 +87,7 @@ class AssignmentProcessor:
                 self._lease.record_leader_ack(at)
 
     async def wait_applied(self) -> None:
-        """Return once all that had arrived is done, or was tried."""
+        """Wait until all received assignments have been applied or attempted."""
         while self._has_updates.is_set():
             async with self._lock:
                 await asyncio.sleep(0)
@@ -91,7 +96,7 @@ class AssignmentProcessor:
         await self._services.wait_programmed()
 
     async def remove_all_tasks(self) -> None:
-        """End and remove all tasks; return once their containers and networks are gone."""
+        """Stop and remove all tasks. Return once their containers and networks are deleted."""
         self._assignment_set.clear()
         await self._process()
         await self._agent.wait_until_empty()
@@ -99,7 +104,7 @@ class AssignmentProcessor:
         await self._services.wait_programmed()
 
     async def endpoints_applied(self) -> AsyncIterator[int]:
-        """In a session: the number of each message up to which services' endpoints are programmed, where there were any."""
+        """Yield the sequence number up to which service endpoints are programmed, whenever they change during a session."""
         told = 0
         while True:
             await self._progress.wait()
@@ -135,7 +140,7 @@ class AssignmentProcessor:
                 self._agent.resend_statuses()
 
     async def _persist(self) -> None:
-        """A full disk stops no service: the tasks are worked on, and kept with the next change."""
+        """Persist the assignments. Errors are only logged, so a full disk does not stop services; the next change retries."""
         try:
             await asyncio.to_thread(self._assignment_set.prepare_save())
         except OSError as error:

@@ -1,7 +1,7 @@
-"""The assignments on disk, as the messages that told them: what they all are, then what changed, each message once.
+"""Persists assignments as a journal: one complete set, followed by incremental updates.
 
-A message costs what it brings, however much the node has. The file is written anew when it has grown to twice its size.
-Frame: [length, CRC-32 of the payload][payload]; after the first frame that is torn nothing counts.
+An update costs only its own size, however large the set is. The file is rewritten once it has doubled in size. Each frame is
+[length, CRC-32 of the payload][payload], and everything from the first torn frame onward is ignored.
 """
 
 from __future__ import annotations
@@ -16,20 +16,20 @@ import msgspec
 from common.durable import append_file, write_file
 from common.wire import Assignments, Complete, Incremental, encode
 
-MIN_APPEND_BUDGET = 64 << 10  # bytes that may follow the first frame, however small that is
+MIN_APPEND_BUDGET = 64 << 10  # bytes that may be appended, however small the first frame is
 _FRAME_HEADER = struct.Struct("<II")
 _decode = msgspec.msgpack.Decoder(Complete | Incremental).decode
 
 
 class AssignmentJournal:
-    """All methods block."""
+    """Reads and writes the journal file. All methods block."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._append_budget = 0  # bytes that may still be appended; none where the file's end is not known to be whole
+        self._append_budget = 0  # bytes; 0 if the end of the file may be torn
 
     def load(self) -> list[Complete | Incremental]:
-        """The messages; none where there is no file, or nothing in it can be read."""
+        """Return the stored messages, or none if the file is missing or unreadable."""
         self._append_budget = 0
         try:
             return [*_decode_frames(self._path.read_bytes())]
@@ -37,8 +37,10 @@ class AssignmentJournal:
             return []
 
     def save(self, whole: Assignments, news: Sequence[Incremental] | None) -> None:
-        """Make `whole` durable. `news`: the messages since the last call that led to it, None where they do not say it all.
-        Raises OSError; what is on disk is then what was."""
+        """Persist `whole`. `news` holds the updates since the last call, or None to force a rewrite.
+
+        Raises OSError, in which case the previously stored state remains.
+        """
         data = b"".join(map(_encode_frame, news or ()))
         if news is None or len(data) > self._append_budget:
             self._rewrite(whole)

@@ -1,8 +1,8 @@
-"""What tasks of `shoal up` leave to whoever takes their place on the node, as docker compose has it.
+"""Passes the data of a `shoal up` task to its successor on the same node, as `docker compose` does.
 
-Anonymous volumes outlive their containers, and say in labels whose they are. Where nothing else changed than that the task ended,
-its successor goes on with the container's own files, too. Two tasks never share any of it: one that starts beside the one before it
-begins anew.
+Anonymous volumes outlive their containers and are labeled with their slot. If the spec is unchanged, the successor also inherits
+the container's writable layer. Two tasks never share this data: one that starts while its predecessor is still running starts
+empty.
 """
 
 from __future__ import annotations
@@ -21,10 +21,11 @@ from worker.session.naming import TASK_NAME_LABEL
 from worker.session.templates import service_name
 from worker.volumes.base import ANONYMOUS_LABEL, Volumes
 
+# the owning slot, and the service version at creation
 SLOT_LABEL, VERSION_LABEL = (
     "shoal.slot",
     "shoal.version",
-)  # whose a volume is, and the version of the service for which it was made
+)
 
 
 class SlotVolumes:
@@ -33,7 +34,10 @@ class SlotVolumes:
         self._volumes = volumes
 
     def find_inheritance(self, task: Task, assignments: Assignments) -> InheritedStorage | None:
-        """What the task's container finds, and what it leaves behind. None: its volumes go with it, as with Swarm."""
+        """Return what the task's container inherits, and the labels for its volumes.
+
+        None means that they are removed with it, as in Swarm.
+        """
         given = task.service_annotations or {}
         if COMPOSE_MODE_LABEL not in given or task.fresh:
             return None
@@ -52,7 +56,7 @@ class SlotVolumes:
         return InheritedStorage(labels, names, _find_same_spec_container(before, task, assignments))
 
     def _inheritable_volumes(self, slot: str, before: Sequence[Container], since: int) -> dict[str, str]:
-        """Names of the volumes that the slot's last task had, by their places; those of an older version than `since` are done with."""
+        """Return the slot's latest anonymous volumes by mount path, excluding those from service versions before `since`."""
         found = {}
         for volume in sorted(self._volumes.list(), key=lambda volume: volume.created_at):
             if (labels := volume.labels or {}).get(SLOT_LABEL) == slot:
@@ -68,13 +72,16 @@ class SlotVolumes:
         return False
 
     def _slot_containers(self, slot: str) -> list[Container]:
-        """Their containers, the one that ran last at the end."""
+        """Return the slot's containers, with the one that ran most recently last."""
         service, _, number = slot.partition(".")
         found = (one for one in self._containers.list() if one.labels.get(SERVICE_LABEL) == service)
         return sorted((one for one in found if one.labels[TASK_NAME_LABEL].split(".")[-2] == number), key=_last_run_key)
 
     async def remove_container(self, container: Container) -> None:
-        """With the volumes in whose places a later task has others. The last ones stay, as with docker compose."""
+        """Remove the container, and those of its volumes that a later task has replaced.
+
+        The latest ones stay, as with `docker compose`.
+        """
         kept = [point for point in container.record.mounts if SLOT_LABEL in point.labels]
         slot = self._slot_containers(kept[0].labels[SLOT_LABEL]) if kept else [container]
         later = {(p.destination, p.name) for other in slot[slot.index(container) + 1 :] for p in other.record.mounts}
@@ -86,7 +93,7 @@ class SlotVolumes:
 
 
 def _find_same_spec_container(before: Iterable[Container], task: Task, assignments: Assignments) -> str:
-    """The newest container of a task that was to run the same: it has the files of those before it."""
+    """Return the ID of the newest container with the same task spec, or "". Its writable layer includes those of its predecessors."""
     tasks = ((container, assignments.tasks.get(container.labels[TASK_LABEL])) for container in before)
     same = [container for container, other in tasks if other is not None and other.spec == task.spec]
     return max(same, key=lambda container: container.record.created).id if same else ""
@@ -98,7 +105,7 @@ def _last_run_key(container: Container) -> tuple[bool, float]:
 
 
 def _keeps_running(container: Container, assignments: Assignments) -> bool:
-    """Whether the container's task is to run on."""
+    """Return whether the container's task is meant to keep running."""
     task = assignments.tasks.get(container.labels[TASK_LABEL])
     wanted = task is not None and task.desired_state.order <= TaskState.COMPLETE.order
     return wanted and (container.state.status == "created" or container.is_alive)

@@ -1,4 +1,4 @@
-"""Volumes that the cluster wants to be gone: each goes as soon as no container of this node uses it."""
+"""Removes volumes at the cluster's request once no local container uses them, and lists the remaining ones for the managers."""
 
 from __future__ import annotations
 
@@ -16,22 +16,21 @@ from common.within import wait_event
 from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo, Volumes
 
 log = structlog.get_logger()
+# managers refuse a node whose description is too large
 MAX_REPORTED_VOLUMES, MAX_TOTAL_NAME_LENGTH = (
     1000,
     64 << 10,
-)  # names that the managers are told, and how long all together: they refuse a node that tells too much
-RETRY_DELAY = 1.0  # seconds until one that is in use is tried again
+)
+RETRY_DELAY = 1.0  # seconds, for volumes that are in use
 
 
 class VolumeRemover:
-    """`done`: ids of the wishes that are fulfilled here, for the managers."""
+    """Processes volume removal requests. `completed_ids` lists the requests fulfilled on this node, for the managers."""
 
     def __init__(self, volumes: Volumes) -> None:
         self.completed_ids: tuple[str, ...] = ()
         self._volumes = volumes
-        self._cached_listing: Sequence[
-            VolumeInfo
-        ] = ()  # the next three are of these: managers are told often, and little changes
+        self._cached_listing: Sequence[VolumeInfo] = ()  # cache key for the next three, which are read often
         self._volume_names: list[str] | None = []
         self._stack_names: list[str] = []
         self._option_digests: dict[str, str] | None = {}
@@ -44,17 +43,17 @@ class VolumeRemover:
             self._changed.set()
 
     def volume_names(self) -> list[str] | None:
-        """Names of those that are here and can be asked for by them; None where they are too many to tell."""
+        """Return the names of the local named volumes, or None if there are too many to report."""
         self._refresh_cache()
         return self._volume_names
 
     def stack_names(self) -> list[str]:
-        """Those that have a volume here, whether or not anything else is left of them."""
+        """Return the stacks that have a volume on this node, even if nothing else remains of them."""
         self._refresh_cache()
         return self._stack_names
 
     def option_digests(self) -> dict[str, str] | None:
-        """By name, of those that are `left` and were made with driver options, how these are known again."""
+        """Return a digest of the driver options of each volume that has any, or None if there are too many volumes to report."""
         self._refresh_cache()
         return self._option_digests
 
@@ -82,7 +81,7 @@ class VolumeRemover:
         return all([await self._try_remove(name, wish) for name in names])
 
     async def _try_remove(self, name: str, wish: Volume) -> bool:
-        """A volume of the same name that is another stack's, or that was made since, is not meant."""
+        """Remove the volume, and return False if that must be retried. A volume of another stack, or a newer one, is left intact."""
         try:
             if _matches_request(self._volumes.get(name), wish):
                 await self._volumes.remove(name)
@@ -97,7 +96,7 @@ class VolumeRemover:
 
 
 def _matches_request(volume: VolumeInfo, wish: Volume) -> bool:
-    """A wish that names no stack is for the volume whosever it is."""
+    """Return whether the request applies to this volume. A request without a stack matches a volume of any stack."""
     stack = wish.spec.labels.get(STACK_LABEL)
     same = stack is None or (volume.labels or {}).get(STACK_LABEL) == stack
     return same and datetime.fromisoformat(volume.created_at) <= wish.created_at

@@ -1,7 +1,6 @@
-"""One connection to one manager: the handshake, then messages both ways until either side ends it.
+"""Implements one WebSocket connection to a manager: the handshake, then messages in both directions until either side closes it.
 
-Beats tell the manager that this worker lives. The manager answers them, so that a manager that hangs, or that cannot be
-heard any more, is found within seconds.
+The worker sends heartbeats and the manager responds to them, so a hung or unreachable manager is detected within seconds.
 """
 
 from __future__ import annotations
@@ -23,24 +22,25 @@ from common.model import NodeDescription
 from common.within import wait_event
 
 SESSION_PATH = "/shoal/v1/session"
-CLOSE_TIMEOUT = aiohttp.ClientWSTimeout(ws_close=0.2)  # seconds that a manager may take to say farewell
-DESCRIBE_INTERVAL = 5.0  # seconds between looks at the node itself
-POLLS_PER_SILENCE_TIMEOUT = 4  # at the silence, within the time that it may last
-SOLE_MANAGER_TIMEOUT_FACTOR = 5  # times as long may the only manager be silent
-TCP_ACK_TIMEOUT = (
-    0.2  # seconds, and eight round trips: so long may a manager's host not acknowledge what was sent twice
-)
-_TCP_INFO_RTT = struct.Struct("68xI")  # in the kernel's tcp_info: µs
+CLOSE_TIMEOUT = aiohttp.ClientWSTimeout(ws_close=0.2)  # seconds
+DESCRIBE_INTERVAL = 5.0  # seconds between checks for changes in the node description
+POLLS_PER_SILENCE_TIMEOUT = 4
+SOLE_MANAGER_TIMEOUT_FACTOR = 5  # tolerate silence this many times longer if there is no other manager
+TCP_ACK_TIMEOUT = 0.2  # seconds, plus 8 round trips, that retransmitted data may stay unacknowledged
+_TCP_INFO_RTT = struct.Struct("68xI")  # tcpi_rtt, in µs
 
 
 class SessionRefused(Unavailable):
-    """The manager does not want this node, whichever manager it asks."""
+    """Signals that the cluster rejects this node, so trying another manager will not help."""
 
 
 class ManagerConnection:
-    """An open session after its handshake. `welcome` is the manager's greeting, of which the rhythm may change.
+    """Represents an established session.
 
-    `sign` says what time a sign of life tells, `known` hears which of them the leader surely knows of.
+    `welcome` sets the initial heartbeat interval and silence timeout, which the manager may change.
+
+    `heartbeat_timestamp` supplies the timestamp for each heartbeat, and `on_leader_ack` receives those that the leader
+    acknowledges.
     """
 
     def __init__(
@@ -57,25 +57,27 @@ class ManagerConnection:
         self._initial_description = hello.description
         self._socket = socket
         self._exit_stack = parts
-        self._silent_polls = 0  # looks since the manager was heard
+        self._silent_polls = 0  # polls since the last message from the manager
         self.heartbeat_timestamp: Callable[[], float] = lambda: 0.0
         self.on_leader_ack: Callable[[float], None] = lambda at: None
 
     @property
     def is_responsive(self) -> bool:
-        """Whether the manager was heard just now: the only one may be silent for longer before the session ends."""
+        """Return whether a message arrived within the silence timeout. A session with the only manager outlasts that timeout."""
         return self._silent_polls <= POLLS_PER_SILENCE_TIMEOUT
 
     async def close(self) -> None:
         await self._exit_stack.aclose()
 
     async def send(self, message: wire.Message) -> None:
-        """Waits while the connection is slow. Raises ConnectionError where it is gone."""
+        """Send a message, waiting if the connection is congested. Raises ConnectionError if it is closed."""
         await self._socket.send_bytes(wire.encode(message))
 
     async def messages(self) -> AsyncIterator[wire.FromManager]:
-        """What the manager sends, until it closes the session. Then raises ConnectionResetError with its reason, or Refused
-        where the manager does not want this node's session."""
+        """Yield the manager's messages.
+
+        When the session closes, raise ConnectionResetError, or SessionRefused if the node was rejected.
+        """
         while True:
             frame = await self._socket.receive()
             if frame.type is aiohttp.WSMsgType.CLOSE and frame.data == aiohttp.WSCloseCode.POLICY_VIOLATION:
@@ -103,8 +105,11 @@ class ManagerConnection:
         urgent: Callable[[], object],
         tell: Callable[[NodeDescription], None],
     ) -> None:
-        """Send signs of life for ever, and the node's description when it has changed: at once where `urgent` has.
-        `tell` hears what was sent, first of all with the handshake."""
+        """Send heartbeats, and the node description whenever it changes.
+
+        The description is checked periodically, and at the next heartbeat if the value of `urgent` changes. `tell` receives each
+        description that was sent, starting with the one in the handshake.
+        """
         loop = asyncio.get_running_loop()
         told, seen, looked = self._initial_description, None, loop.time()
         tell(told)
@@ -121,10 +126,12 @@ class ManagerConnection:
                 tell(now)
 
     async def monitor_liveness(self, alternative: Callable[[], bool]) -> None:
-        """Raises Unavailable once the manager was silent for too long: longer where there is no `alternative` to it.
+        """Raise Unavailable once the manager has been silent for too long.
 
-        Looks are counted, not seconds, so that a worker that was frozen itself does not blame the manager. A host that is gone
-        does not acknowledge beats: then the kernel ends the connection, long before that.
+        The limit is higher if there is no `alternative` manager.
+
+        Polls are counted instead of seconds, so that a worker that was itself stalled does not blame the manager. If the
+        manager's host is down, the kernel closes the connection much sooner, because heartbeats go unacknowledged.
         """
         while self._silent_polls < (
             POLLS_PER_SILENCE_TIMEOUT if alternative() else SOLE_MANAGER_TIMEOUT_FACTOR * POLLS_PER_SILENCE_TIMEOUT
@@ -138,7 +145,10 @@ class ManagerConnection:
 
 
 def _set_tcp_user_timeout(connection: socket.socket | None, *, limited: bool) -> None:
-    """The manager's process may be as busy as it likes: its kernel acknowledges. No limit, no end before the kernel's own."""
+    """Set TCP_USER_TIMEOUT to detect a dead host, or restore the kernel default.
+
+    A busy manager is unaffected, as its kernel sends the ACKs.
+    """
     if connection is not None and connection.family != socket.AF_UNIX:
         info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_RTT.size)
         wait = TCP_ACK_TIMEOUT + 8e-6 * _TCP_INFO_RTT.unpack(info)[0] if limited else 0
@@ -148,9 +158,9 @@ def _set_tcp_user_timeout(connection: socket.socket | None, *, limited: bool) ->
 async def connect_to_manager(
     address: str, hello: wire.Hello, context: ssl.SSLContext | None, limit: float
 ) -> ManagerConnection:
-    """Open a session with the manager at `address` (unix:///path, or host:port by `context`) within `limit` seconds.
+    """Open a session within `limit` seconds. `address` is unix:///path, or host:port for TLS with `context`.
 
-    Raises Refused, Unavailable, TimeoutError, OSError, aiohttp.ClientError.
+    Raises SessionRefused, Unavailable, TimeoutError, OSError or aiohttp.ClientError.
     """
     parts = AsyncExitStack()
     try:
@@ -181,8 +191,10 @@ async def _open_websocket(
 
 
 def _create_fail_fast_socket(address: tuple[Any, ...]) -> socket.socket:
-    """A host that is not there is given up after 3 seconds, so that it is found soon after it is back; one that is there and
-    slow is given its time."""
+    """Create a socket that gives up on an unreachable host after 3 seconds, so that its return is noticed soon.
+
+    A slow host is unaffected.
+    """
     made = socket.socket(*address[:3])
     made.setblocking(False)
     made.setsockopt(socket.IPPROTO_TCP, socket.TCP_SYNCNT, 1)

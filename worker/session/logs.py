@@ -1,4 +1,4 @@
-"""Answers a manager's log requests: reads a container's log and sends it in chunks, as fast as the connection takes them."""
+"""Serves a manager's log requests by streaming a container's log in chunks, with flow control."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from worker.runtime.base import LogLine
 from worker.session.agent import Agent
 from worker.session.base import TaskHost
 
-READ_AHEAD_LINES = 512  # lines read ahead of the connection
-CHUNK_SIZE = 256 * 1024  # bytes in one message, about
+READ_AHEAD_LINES = 512
+CHUNK_SIZE = 256 * 1024  # approximate bytes per message
 
 Send = Callable[[LogChunk], Awaitable[None]]
 Line = tuple[datetime, int, bytes]
 
 
 class LogSender:
-    """The log requests of one connection; they run in its TaskGroup and end with it."""
+    """Serves the log requests of one connection. They run in its TaskGroup and are canceled when it closes."""
 
     def __init__(self, host: TaskHost, agent: Agent, group: asyncio.TaskGroup, send: Send) -> None:
         self._host = host
@@ -37,7 +37,7 @@ class LogSender:
         task.add_done_callback(lambda _: self._remove_request(request.id))
 
     def grant_credit(self, id: str) -> None:
-        """The reader took a chunk of this request."""
+        """Allow one more chunk for this request, because the reader has consumed one."""
         if (window := self._windows.get(id)) is not None:
             window.release()
 
@@ -81,7 +81,7 @@ async def _enqueue_lines(queue: asyncio.Queue[Line | None], lines: AsyncIterator
 
 
 def _collect_chunk(queue: asyncio.Queue[Line | None], first: Line) -> tuple[list[Line], bool]:
-    """All lines that are there already, up to about CHUNK bytes; False where the log's end is among them."""
+    """Collect the queued lines, up to about CHUNK_SIZE bytes. The flag is False if the end of the log was reached."""
     chunk, size = [first], len(first[2])
     while size < CHUNK_SIZE and not queue.empty():
         line = queue.get_nowait()

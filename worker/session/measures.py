@@ -1,4 +1,4 @@
-"""What a worker's session is measured by, counted as it happens."""
+"""Collects the metrics of the manager session and of task actions."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ DURATION_BUCKETS = (*LATENCY_BUCKETS[6:], 30.0, 60.0, 300.0)
 
 @dataclass
 class SessionMetrics:
-    """`actions` by kind and outcome (done, failed), `spent` by kind; `connected` while a session lasts."""
+    """Holds the metrics. `actions` counts by kind and outcome (done or failed), and `spent` has duration histograms by kind."""
 
     connected: bool = False
     sessions: int = 0

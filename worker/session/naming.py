@@ -1,5 +1,4 @@
-"""The name that a service chose for its container. The newest task that was started on a node has it; the one before it goes back
-to the name that every task has."""
+"""Applies a service's custom container name. The task started last on a node holds it, and its predecessor reverts to its task name."""
 
 from __future__ import annotations
 
@@ -12,7 +11,7 @@ from common.model import ContainerSpec
 from worker.engine.container.container import SERVICE_LABEL, Container
 from worker.engine.containers import Containers
 
-CONTAINER_NAME_ANNOTATION = "shoal.container-name"  # the annotation that keeps it, so that a new daemon knows it
+CONTAINER_NAME_ANNOTATION = "shoal.container-name"  # persists the name across daemon restarts
 log = structlog.get_logger()
 TASK_NAME_LABEL = "com.docker.swarm.task.name"
 
@@ -22,7 +21,7 @@ def name_annotation(spec: ContainerSpec) -> dict[str, str]:
 
 
 def claim_container_name(containers: Containers, container: Container) -> None:
-    """Where a container of somebody else has the name, this one keeps its own: two stacks of one file may share a node."""
+    """Rename the container to its custom name, unless an unrelated container has it. Two stacks from one file may share a node."""
     name = container.host.annotations.get(CONTAINER_NAME_ANNOTATION, container.name)
     if name == container.name:
         return

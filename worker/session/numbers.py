@@ -1,6 +1,6 @@
-"""Numbers that programs say at HTTP addresses of a task's networks: as a text, or among their metrics for Prometheus.
+"""Scrapes autoscaling metrics over HTTP, either as a plain number or from a Prometheus exposition.
 
-Whoever asks is in the network of a task, and gets to nothing but the networks that the request names.
+Requests are made from a task's network namespace, and can reach only the networks that the request names.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from worker.engine.container.container import TASK_LABEL
 from worker.node.node import Engine
 
 SCRAPE_TIMEOUT = 3.0  # seconds
-MAX_RESPONSE_SIZE = 4 << 20  # bytes of an answer
+MAX_RESPONSE_SIZE = 4 << 20  # bytes
 
 
 async def scrape_metric(engine: Engine, request: MetricRequest) -> float | str:
-    """The number, or what is wrong."""
+    """Return the metric's value, or an error message."""
     try:
         async with asyncio.timeout(SCRAPE_TIMEOUT):
             return _parse_value(await _fetch(engine, request), request.metric)
@@ -68,7 +68,7 @@ async def _read_body(content: aiohttp.StreamReader) -> str:
 
 
 def _parse_value(text: str, metric: str) -> float:
-    """Raises Unavailable, ValueError."""
+    """Parse a finite, non-negative value from the response. Raises Unavailable or ValueError."""
     if metric:
         found = sum_samples(text, parse_selector(metric))
         if found is None:

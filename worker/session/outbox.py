@@ -1,7 +1,7 @@
-"""Statuses on their way to a manager: the latest of each task, in the order in which the tasks changed.
+"""Queues task statuses for the manager, keeping the latest per task in the order in which the tasks changed.
 
-Nobody waits for the states through which a starting task only passes, so they wait: most are overtaken by RUNNING, and each
-that is not sent spares the managers a commit.
+Transient startup states are delayed, because nothing waits for them. Most are superseded by RUNNING, which saves the managers a
+commit.
 """
 
 from __future__ import annotations
@@ -15,19 +15,19 @@ from common.moves import ChangeSignal
 from common.wire import StatusBatch, TaskUpdate
 from common.within import wait_event
 
-BATCH_DELAY = 0.01  # seconds that a batch waits for company: one commit at the manager is dearer than the wait
+BATCH_DELAY = 0.01  # seconds; a commit on the manager costs more than this wait
 TRANSIENT_STATES = (TaskState.ACCEPTED, TaskState.PREPARING, TaskState.STARTING)
-TRANSIENT_STATE_DELAY = 0.25  # seconds that these wait for what comes next
-MAX_BATCH_SIZE = 500  # updates in one message
+TRANSIENT_STATE_DELAY = 0.25  # seconds
+MAX_BATCH_SIZE = 500  # updates per message
 
 
 class StatusOutbox:
-    """Bounded by the number of tasks: a later status of a task replaces an earlier one that was not sent."""
+    """Holds unsent statuses. It is bounded by the number of tasks, because a newer status replaces an unsent one."""
 
     def __init__(self) -> None:
         self._pending: dict[str, TaskStatus] = {}
         self._not_empty = asyncio.Event()
-        self._urgent = asyncio.Event()  # something does not only pass
+        self._urgent = asyncio.Event()  # set when a non-transient status is queued
         self._progress = ChangeSignal()
 
     def put(self, changes: Mapping[str, TaskStatus]) -> None:
@@ -38,19 +38,19 @@ class StatusOutbox:
             self._urgent.set()
 
     def clear(self) -> None:
-        """Who was to hear it is nobody's manager any more."""
+        """Discard all statuses, because they were meant for a cluster that the node has left."""
         self._pending.clear()
         self._not_empty.clear()
         self._urgent.clear()
         self._progress.notify()
 
     async def wait_sent(self) -> None:
-        """Return once all was taken that was put before this call: what is sent then comes after it."""
+        """Wait until the statuses queued before this call have been taken, so that later messages follow them."""
         asked = set(self._pending)
         await self._progress.wait_until(lambda: asked.isdisjoint(self._pending))
 
     async def take_batch(self) -> StatusBatch:
-        """Wait for something to send."""
+        """Wait for statuses and return the next batch."""
         await self._not_empty.wait()
         await wait_event(TRANSIENT_STATE_DELAY, self._urgent)
         await asyncio.sleep(BATCH_DELAY)

@@ -1,8 +1,10 @@
-"""Tasks wanted + containers seen → actions and task states. Pure: no I/O, and the only clock is the `now` of each call.
+"""Derives actions and task statuses from assigned tasks and observed containers.
 
-After every event (an assignment, an action's end, a container's change) the rules (rules.py) are applied to the tasks that
-it touches: first the state moves forward as far as what is seen allows, then the one action follows that brings the
-container closer to what is wanted. At most one action per task is under way, so a task's actions never overtake each other.
+It does no I/O and takes the time as a parameter.
+
+After each event (an assignment, an action result or a container change), the rules in worker/session/rules.py are applied to the
+affected tasks. The status first advances as far as the observations allow, and then the next action is chosen. Each task has at
+most one action in progress, so its actions run in order.
 """
 
 from __future__ import annotations
@@ -28,17 +30,17 @@ from worker.session.rules import (
 
 
 class Reconciler:
-    """The worker's tasks. Every method takes one event and returns the actions that follow from it."""
+    """Tracks the worker's tasks. Each event method returns the actions that the event causes."""
 
     def __init__(self, found: Mapping[str, ObservedContainer]) -> None:
-        """`found`: the tasks' containers that are on the node already, by task id."""
+        """Start from `found`, the task containers that already exist on the node, by task ID."""
         self._unclaimed_containers = dict(found)
         self._tasks: dict[str, TrackedTask] = {}
         self._status_changes: dict[str, TaskStatus] = {}
         self._assigned = Assignments()
 
     def assign(self, assignments: Assignments, now: datetime) -> list[TaskAction]:
-        """The full set of tasks: new ones are taken up, changed ones looked at, absent ones removed."""
+        """Apply the full set of tasks: add new ones, reconcile changed ones and remove those that are absent."""
         absent = [task_id for task_id in self._tasks if task_id not in assignments.tasks]
         for task_id in absent:
             self._tasks[task_id].task = None
@@ -49,7 +51,7 @@ class Reconciler:
         return self._reconcile([*absent, *(task.id for task in moved)], now)
 
     def _has_changed(self, task: Task, assignments: Assignments) -> bool:
-        """Whether the task, or what it may need, is another object than in the set before."""
+        """Return whether the task or its dependencies differ, by identity, from the previous assignments."""
         before = self._assigned
         return (
             before.tasks.get(task.id) is not task
@@ -71,14 +73,14 @@ class Reconciler:
             self._status_changes.pop(task.id, None)
 
     def drop_orphans(self, now: datetime) -> list[TaskAction]:
-        """Remove the found containers of tasks that are not assigned. Only for when a manager has confirmed the set."""
+        """Remove the existing containers of unassigned tasks. Call this only after a manager has confirmed the assignments."""
         for task_id, seen in self._unclaimed_containers.items():
             self._tasks[task_id] = TrackedTask(None, TaskStatus(state=TaskState.ORPHANED), seen)
         orphans, self._unclaimed_containers = list(self._unclaimed_containers), {}
         return self._reconcile(orphans, now)
 
     def observe(self, task_id: str, seen: ObservedContainer | None, now: datetime) -> list[TaskAction]:
-        """A container changed by itself, or by an action that is under way."""
+        """Handle a container change, whether spontaneous or caused by an action in progress."""
         known = self._tasks.get(task_id)
         if known is None:
             self._observe_unclaimed(task_id, seen)
@@ -94,7 +96,7 @@ class Reconciler:
             self._unclaimed_containers[task_id] = seen
 
     def finish_action(self, done: ActionResult, now: datetime) -> list[TaskAction]:
-        """An action ended."""
+        """Handle the result of an action."""
         task_id = done.action.task_id
         known = self._tasks[task_id]
         assert known.busy is done.action
@@ -120,12 +122,12 @@ class Reconciler:
         self._set_status(done.action.task_id, known, build_status(known, state, done.action.kind.value, now, text))
 
     def take_changes(self) -> dict[str, TaskStatus]:
-        """Statuses that changed since the last call, the latest of each task."""
+        """Return the latest status of each task that has changed since the last call."""
         changed, self._status_changes = self._status_changes, {}
         return changed
 
     def unreported_statuses(self) -> dict[str, TaskStatus]:
-        """Statuses that differ from those which came with the assignments: what a manager may not know."""
+        """Return the statuses that differ from those in the assignments, which the manager may not have received."""
         return {
             task_id: known.status
             for task_id, known in self._tasks.items()
@@ -133,18 +135,18 @@ class Reconciler:
         }
 
     def __len__(self) -> int:
-        """Tasks that are known, also those that are being removed."""
+        """Return the number of tracked tasks, including those being removed."""
         return len(self._tasks)
 
     def __contains__(self, task_id: str) -> bool:
         return task_id in self._tasks
 
     def networks_in_use(self) -> set[str]:
-        """Networks of all tasks that have not ended, also of those that are being removed."""
+        """Return the networks of all unfinished tasks, including those being removed."""
         return {network for known in self._tasks.values() if not known.is_finished for network in known.networks}
 
     def started_container_id(self, task_id: str) -> str | None:
-        """The id of the task's container, None while it was not started: only then it has a log that can be followed."""
+        """Return the task's container ID, or None until it has started and has a log to follow."""
         known = self._tasks.get(task_id)
         seen = known.seen if known is not None else None
         return seen.container_id if seen is not None and seen.phase is not ContainerPhase.CREATED else None
@@ -167,7 +169,7 @@ class Reconciler:
         self._status_changes[task_id] = status
 
     def validate(self) -> None:
-        """The invariants, for tests."""
+        """Assert the invariants. Tests call this."""
         for task_id, known in self._tasks.items():
             assert known.busy is None or known.busy.task_id == task_id
             assert known.task is None or known.task.id == task_id
@@ -175,7 +177,7 @@ class Reconciler:
 
 
 def _is_same_status(told: TaskStatus, known: TaskStatus) -> bool:
-    """True where a manager's record says what the worker knows, with older times at most."""
+    """Return whether the manager's status equals the worker's, ignoring timestamps."""
     return msgspec.structs.replace(told, timestamp=known.timestamp, up_since=known.up_since) == known
 
 
@@ -183,7 +185,7 @@ _PHASE_ORDER = {phase: number for number, phase in enumerate(ContainerPhase)}
 
 
 def _newer_observation(before: ObservedContainer | None, result: ObservedContainer | None) -> ObservedContainer | None:
-    """An action's result, unless something later was observed while the result was on its way."""
+    """Return the action's result, unless the same or a later phase was observed while the action ran."""
     if before is None or result is None or _PHASE_ORDER[before.phase] < _PHASE_ORDER[result.phase]:
         return result
     return before

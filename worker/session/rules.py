@@ -1,7 +1,7 @@
-"""The rules of one task's life: how far its state may go by what is seen, and which action comes next. Pure functions.
+"""Defines a task's state machine as pure functions: the next status that the observations allow, and the next action.
 
-States only go forward. A container that is seen running for a task that has ended (its node was thought dead, say) is
-stopped.
+States only move forward. A running container whose task is in a terminal state, for example because its node was presumed dead,
+is stopped.
 """
 
 from __future__ import annotations
@@ -19,53 +19,56 @@ from worker.session.base import ContainerPhase, ObservedContainer
 
 @dataclass
 class TrackedTask:
-    """All that the worker knows of one task. `task` None: no longer assigned, to be removed."""
+    """Holds the worker's state for one task.
+
+    `task` is None once it is unassigned and must be removed. `seen` is the observed container, and `busy` the action in progress.
+    """
 
     task: Task | None
     status: TaskStatus
     seen: ObservedContainer | None = None
     busy: TaskAction | None = None
-    complete: bool = True  # everything that the task needs to be prepared is assigned too
+    complete: bool = True  # all of the task's dependencies are assigned
     unhealthy: bool = False
     networks: tuple[str, ...] = ()
-    files: tuple[str, ...] | None = None  # ids of the secrets and configs that the container has; None: nobody knows
+    files: tuple[str, ...] | None = None  # IDs of the container's secrets and configs; None if unknown
 
     @property
     def should_stop(self) -> bool:
-        """True where the container must not run (any more)."""
+        """Return whether the container must not run."""
         return self.task is None or self.task.desired_state.order >= TaskState.SHUTDOWN.order
 
     @property
     def is_finished(self) -> bool:
-        """True where its container neither runs nor will."""
+        """Return whether the container is not running and will not run again."""
         runs = self.busy is not None or (self.seen is not None and self.seen.phase is ContainerPhase.RUNNING)
         return self.status.state.terminal and not runs
 
     @property
     def is_start_deferred(self) -> bool:
-        """True where the container is to be prepared, not started."""
+        """Return whether the container should be prepared but not started yet."""
         return self.task is not None and self.task.desired_state.order < TaskState.STARTING.order
 
     @property
     def tolerates_unhealthy(self) -> bool:
-        """True where the container runs on while its health check fails."""
+        """Return whether the container keeps running when its health check fails."""
         return self.task is not None and keeps_running_unhealthy(self.task.service_annotations, self.task.spec)
 
     @property
     def has_stale_files(self) -> bool:
-        """True where a container that wants to hear of it has files of other content than it should."""
+        """Return whether the container uses `on_change` and its secret or config files are out of date."""
         spec = self.task.spec.container_spec if self.task and self.task.spec else None
         return bool(spec and spec.on_change) and self.complete and secret_and_config_ids(self.task) != self.files
 
 
 def secret_and_config_ids(task: Task | None) -> tuple[str, ...]:
-    """Ids of the secrets and configs."""
+    """Return the IDs of the task's secrets and configs."""
     spec = task.spec.container_spec if task and task.spec else None
     return (*(ref.secret_id for ref in spec.secrets), *(ref.config_id for ref in spec.configs)) if spec else ()
 
 
 def has_dependencies(task: Task, assignments: Assignments) -> bool:
-    """True where the secrets, configs, overlay networks and the account that the task needs are assigned with it."""
+    """Return whether the task's secrets, configs, overlay networks and registry credentials are all assigned."""
     spec = task.spec.container_spec if task.spec else None
     if spec is None:
         return True
@@ -78,12 +81,12 @@ def has_dependencies(task: Task, assignments: Assignments) -> bool:
 
 
 def _is_cluster_network(attachment: NetworkAttachment) -> bool:
-    """Whether the network comes with the assignments; a node's own (host, none) does not."""
+    """Return whether the network arrives with the assignments. Node-local networks (host, none) do not."""
     return attachment.network is None or attachment.network.spec.driver == "overlay"
 
 
 def next_status(known: TrackedTask, now: datetime) -> TaskStatus | None:
-    """The next state that what is seen allows, None where the state is as far as it can be."""
+    """Return the next status that the observations allow, or None if the task cannot advance."""
     if known.status.state.terminal or known.task is None:
         return None
     if known.seen is None:
@@ -153,9 +156,7 @@ def _advance_exited(known: TrackedTask, now: datetime) -> TaskStatus:
         return _exit_failure_status(known, now, UNHEALTHY_ERROR)
     if known.should_stop:
         return build_status(known, TaskState.SHUTDOWN, "shutdown", now)
-    if (
-        known.seen.ended
-    ):  # by itself it would have gone on: another one follows, whatever the service's restart policy says
+    if known.seen.ended:  # fenced: SHUTDOWN gets the task replaced regardless of its restart policy
         return build_status(known, TaskState.SHUTDOWN, "shutdown", now, known.seen.ended)
     if known.seen.failure:
         return build_status(known, TaskState.FAILED, "failed", now, known.seen.failure)
@@ -171,7 +172,7 @@ def _exit_failure_status(known: TrackedTask, now: datetime, reason: str) -> Task
 
 
 def next_action(known: TrackedTask) -> ActionKind | None:
-    """What brings the container closer to what is wanted, None where nothing is to be done now."""
+    """Return the action that moves the container toward its desired state, or None if there is nothing to do now."""
     phase = known.seen.phase if known.seen is not None else None
     if phase is ContainerPhase.RUNNING:
         stop = known.should_stop or known.unhealthy or known.status.state.terminal

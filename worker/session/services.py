@@ -1,7 +1,6 @@
-"""What the control plane decided about networks, brought to this node: who is where, VIPs, DNS names and
-published ports of services.
+"""Programs the cluster's networking on this node: peers, and the VIPs, DNS names and published ports of services.
 
-A network itself is made known when a task that needs it is prepared (host.py), and forgotten here when it is neither
+A network is also ensured when a task that needs it is prepared (worker/session/host.py). It is removed here once it is neither
 assigned nor in use.
 """
 
@@ -19,14 +18,14 @@ from common.within import wait_event
 from worker.network.base import ClusterNetworks
 from worker.web.plan import ProxyInputs
 
-RETRY_DELAY = 2.0  # seconds after which a change that failed is tried again, if none comes before
-PORT_RETRY_INTERVAL = 10.0  # seconds until a port that another program has is asked for again
+RETRY_DELAY = 2.0  # seconds after a failure, unless another update arrives first
+PORT_RETRY_INTERVAL = 10.0  # seconds between attempts to bind a port that another process holds
 
 log = structlog.get_logger()
 
 
 class ServiceNetworks:
-    """Programs the latest set only: sets that are overtaken while one is being programmed are skipped."""
+    """Programs only the latest assignments, skipping those that are superseded while an update is in progress."""
 
     def __init__(
         self, networks: ClusterNetworks, in_use: Callable[[], set[str]], data_path: Callable[[], str] = lambda: ""
@@ -36,32 +35,29 @@ class ServiceNetworks:
         self._in_use = in_use
         self._desired = Assignments()
         self._changed = asyncio.Event()
-        self._requested_generation = self._attempted_generation = (
-            0  # updates that came, and how many of them were programmed or failed to be
-        )
+        self._requested_generation = self._attempted_generation = 0  # updates received, and updates attempted
         self._attempt_done = asyncio.Event()
         self._programmed: tuple[dict[str, ServiceEndpoint], ProxyInputs | None] | None = None
         self._confirmed = False
-        self._programmed_peers: tuple[dict[str, Peer], str] | None = None  # peers, and from which address
+        self._programmed_peers: tuple[dict[str, Peer], str] | None = None  # peers and the local data path address
 
     def update(self, assignments: Assignments, *, confirmed: bool = True) -> None:
-        """`confirmed`: a manager told them, so nothing is missing that is never on disk."""
+        """Queue new assignments. `confirmed` means that a manager sent them, so they include the kinds that are never persisted."""
         self._desired, self._confirmed = assignments, confirmed
         self._requested_generation += 1
         self._changed.set()
 
     def request_resync(self) -> None:
-        """A task is gone, and with it perhaps the last need of a network; or this node has another address."""
+        """Reconcile again, because a removed task may have been a network's last user, or the node's address has changed."""
         self._changed.set()
 
     async def wait_programmed(self) -> None:
-        """Return once the updates so far are programmed, or have failed to be: whatever waits for them cannot wait for ever."""
+        """Wait until all earlier updates have been attempted. Failures count too, so that callers are never blocked indefinitely."""
         asked = self._requested_generation
         while self._attempted_generation < asked:
             await self._attempt_done.wait()
 
     async def run(self) -> None:
-        """Follow the updates, for ever."""
         while True:
             await self._changed.wait()
             self._changed.clear()
@@ -75,10 +71,10 @@ class ServiceNetworks:
                 self._changed.set()
 
     async def _apply(self, wanted: Assignments, web: ProxyInputs | None) -> bool:
-        """False where a part failed: the others are done all the same.
+        """Run every step, even after a failure, and return whether all succeeded.
 
-        What nobody needs goes first: new networks may have its subnets, those of a cluster just joined do. Names and service
-        addresses come last, when what they lead to can be reached.
+        Unused networks are removed first, because new ones may reuse their subnets, as happens after joining a cluster. DNS names
+        and VIPs come last, once their backends are reachable.
         """
         steps = [partial(self._networks.remove_unused, self._needed_networks)]
         steps += [partial(self._networks.ensure_network, network) for network in wanted.networks.values()]

@@ -1,4 +1,4 @@
-"""The templates of services: `{{.Service.Name}}` and its kin in hostnames, environment, mounts, secrets and configs."""
+"""Expands service templates, such as `{{.Service.Name}}`, in hostnames, environment variables, mounts, secrets and configs."""
 
 from __future__ import annotations
 
@@ -12,28 +12,28 @@ from common.model import NodeDescription, Task
 if TYPE_CHECKING:
     from common.template import Rules
 
-TEMPLATE_COST_LIMIT = 10_000_000  # what all templates of a task may cost: a tenth of a second
-# Earlier versions took names as a shell has them, and stored services may have them: {{env HOME}}, {{secret 'key'}}.
+TEMPLATE_COST_LIMIT = 10_000_000  # for all of a task's templates; about 0.1 seconds
+# Earlier releases accepted shell-style arguments, which stored services may still use: {{env HOME}}, {{secret 'key'}}.
 _LEGACY_ARGUMENT = re.compile(
     r"(\{\{-?\s*(?:index \.Service\.Labels|env|secret|config)\s+)(?:'([^'\"\\]*)'|([A-Za-z_][\w./-]*))(?=\s*(?:-\s*)?\}\})"
 )
 
 
 class TemplateContext:
-    """What the templates of a task may speak of."""
+    """Holds the fields and functions available to a task's templates."""
 
     def __init__(self, fields: Mapping[str, Any], functions: Mapping[str, Callable[[str], str]]) -> None:
         self._fields = fields
         self._functions = functions
 
     def expand(self, text: str) -> str:
-        """Braces that are never closed stay. Raises InvalidArgument."""
+        """Expand the templates in `text`, leaving unclosed braces as they are. Raises InvalidArgument."""
         head, closed, rest = text.rpartition("}}")
         if "{{" not in head:
             return text
         if "{{" in rest:
             return self.expand(head + closed) + rest
-        from common.template import Template  # most tasks have none
+        from common.template import Template  # lazy: most tasks have no templates
 
         return Template(_LEGACY_ARGUMENT.sub(r'\1"\2\3"', text), self._rules).render(self._fields)
 
@@ -48,7 +48,7 @@ class TemplateContext:
 def build_template_context(
     task: Task, node: NodeDescription, functions: Mapping[str, Callable[[str], str]] | None = None
 ) -> TemplateContext:
-    """The context of one task on its node. `functions`: beyond those of all templates."""
+    """Return the template context of a task on its node. `functions` are added to the standard ones."""
     platform = {"Architecture": node.platform.architecture, "OS": node.platform.os}
     fields = {
         "Service": {"ID": task.service_id, "Name": service_name(task), "Labels": task.service_annotations or {}},
@@ -59,7 +59,7 @@ def build_template_context(
 
 
 def task_name(task: Task) -> str:
-    """`service.slot.id`, with the node's id for the slot where the service is global: the container's name."""
+    """Return the container name, `service.slot.id`. Global services use the node ID as the slot."""
     return task.name or f"{task.service_id}{_suffix(task)}"
 
 

@@ -1,6 +1,6 @@
-"""A task's ContainerSpec in the engine's words: ContainerConfig, HostConfig and NetworkingConfig, as Docker maps them.
+"""Translates a task's ContainerSpec into the engine's ContainerConfig, HostConfig and NetworkingConfig, as Docker does.
 
-Pure. Secrets and configs are files that files.py writes and the engine mounts beside these.
+All functions are pure. Secrets and configs are written separately, by worker/session/files.py.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ from worker.session import hooks, naming
 from worker.session.templates import TemplateContext, service_name, task_name
 
 _SPECIAL_FIELDS = ("security_opt", "links", "annotations")
-# Beyond what Docker's services have: fields that mean the same in HostConfig.
+# Shoal's extensions to Docker's service spec that map directly to HostConfig fields.
 _PASSTHROUGH_FIELDS = [
     name for name in CONTAINER_EXTENSIONS if name in HostConfig.__struct_fields__ and name not in _SPECIAL_FIELDS
 ]
 
 
 def container_config(task: Task, context: TemplateContext) -> ContainerConfig:
-    """Raises InvalidArgument for templates and durations that make no sense."""
+    """Return the task's ContainerConfig. Raises InvalidArgument for invalid templates or durations."""
     spec = container_spec(task)
     return ContainerConfig(
         image=spec.image,
@@ -81,7 +81,7 @@ def container_spec(task: Task) -> ContainerSpec:
 
 
 def task_labels(task: Task) -> dict[str, str]:
-    """The labels by which Docker's clients, and a new daemon, find a task's container."""
+    """Return the labels by which Docker clients, and a restarted daemon, identify a task's container."""
     return {
         "com.docker.swarm.node.id": task.node_id,
         "com.docker.swarm.service.id": task.service_id,
@@ -93,7 +93,7 @@ def task_labels(task: Task) -> dict[str, str]:
 
 
 def generic_resource_env(assigned: Sequence[GenericResource]) -> list[str]:
-    """`DOCKER_RESOURCE_GPU=a,b` for each kind of resource that the scheduler gave to the task."""
+    """Return a variable such as `DOCKER_RESOURCE_GPU=a,b` for each kind of resource that the scheduler assigned."""
     by_kind: dict[str, list[str]] = {}
     for resource in assigned:
         if resource.named is not None:
@@ -104,7 +104,7 @@ def generic_resource_env(assigned: Sequence[GenericResource]) -> list[str]:
 
 
 def host_config(task: Task, context: TemplateContext) -> HostConfig:
-    """Raises Unsupported, InvalidArgument for what this node cannot do."""
+    """Return the task's HostConfig. Raises Unsupported or InvalidArgument for settings that this node cannot apply."""
     spec = container_spec(task)
     config = HostConfig(
         mounts=[_with_stack_label(expand_mount(mount, context), task) for mount in spec.mounts],
@@ -129,7 +129,10 @@ def host_config(task: Task, context: TemplateContext) -> HostConfig:
 
 
 def expand_mount(mount: Mount, context: TemplateContext) -> Mount:
-    """Source, target and a volume's labels, path and driver options may hold templates. An anonymous volume's target may lack its slash."""
+    """Expand templates in the source, target, and a volume's labels, subpath and driver options.
+
+    Make an anonymous volume's target absolute.
+    """
     volume = mount.volume_options
     if volume is not None:
         driver = volume.driver_config
@@ -149,7 +152,7 @@ def expand_mount(mount: Mount, context: TemplateContext) -> Mount:
 
 
 def _with_stack_label(mount: Mount, task: Task) -> Mount:
-    """A volume that is made for a stack says so: it stays that stack's when nothing else is left of it."""
+    """Label a named volume with its stack, so that it is still attributed to the stack after the stack is removed."""
     stack = (task.service_annotations or {}).get(STACK_LABEL)
     if not stack or mount.type != "volume" or mount.anonymous:
         return mount
@@ -164,12 +167,12 @@ def log_config(spec: TaskSpec | None) -> LogConfig:
 
 
 def extra_hosts(hosts: Sequence[str]) -> list[str]:
-    """Swarm writes "ADDRESS NAME [ALIAS…]", the engine NAME:ADDRESS."""
+    """Convert Swarm's "ADDRESS NAME [ALIAS…]" entries to the engine's NAME:ADDRESS."""
     return [f"{name}:{address}" for address, *names in (line.split() for line in hosts) for name in names]
 
 
 def security_options(privileges: Privileges | None) -> list[str]:
-    """Raises Unsupported for what is Windows' (credentials)."""
+    """Convert privileges to security options. Raises Unsupported for Windows credential specs."""
     if privileges is None:
         return []
     if privileges.credential_spec is not None:
@@ -208,7 +211,7 @@ def _with_dns(config: HostConfig, spec: ContainerSpec) -> HostConfig:
 
 
 def _with_resources(config: HostConfig, resources: ResourceRequirements | None) -> HostConfig:
-    """Limits are the container's; reservations are the scheduler's alone."""
+    """Apply the resource limits. Reservations concern only the scheduler."""
     if resources is None:
         return config
     limits = resources.limits
@@ -224,14 +227,14 @@ def _with_resources(config: HostConfig, resources: ResourceRequirements | None) 
 
 
 def _memory_swap_limit(memory: int, swap: int | None) -> int:
-    """The engine counts memory and swap together; -1 is unlimited."""
+    """Return the engine's combined limit for memory plus swap; -1 is unlimited."""
     if swap is None:
         return 0
     return -1 if swap < 0 else min(memory + swap, INT64[-1])
 
 
 def network_mode(task: Task) -> str:
-    """host, none, the first network's id, or "default" (the node's own bridge) where the task is on no network."""
+    """Return "host", "none", the first network's ID, or "default" (the node's bridge) if the task has no networks."""
     for attachment in task.networks_attachments:
         if attachment.network is not None and attachment.network.spec.driver in ("host", "null"):
             return "host" if attachment.network.spec.driver == "host" else "none"
@@ -239,7 +242,7 @@ def network_mode(task: Task) -> str:
 
 
 def networking_config(task: Task) -> NetworkingConfig:
-    """The addresses that the control plane gave, by network id."""
+    """Return the endpoint settings, with the addresses that the managers allocated, by network ID."""
     if network_mode(task) in ("host", "none", "default"):
         return NetworkingConfig()
     links = container_spec(task).links
@@ -249,7 +252,7 @@ def networking_config(task: Task) -> NetworkingConfig:
 
 
 def endpoint_settings(attachment: NetworkAttachment, links: Sequence[str] = ()) -> EndpointSettings:
-    """Without the aliases: they are the service's and lead to its VIP, not to one task."""
+    """Convert an attachment, omitting its aliases: they belong to the service and resolve to its VIP."""
     plain = [address.partition("/")[0] for address in attachment.addresses]
     return EndpointSettings(
         ipam_config=EndpointIPAMConfig(

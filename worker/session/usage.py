@@ -1,7 +1,7 @@
-"""What this node's services use, counted every 5 minutes and told to a manager; and what some tasks use, whenever one asks.
+"""Reports the resource usage of this node's services every 5 minutes, and the load of specific tasks on request.
 
-Nodes count at different moments of these 5 minutes, so that managers are not told by all at once. While there is no session, the last
-hour waits.
+Each node samples at a random offset within the interval, to spread the load on the managers. Without a session, up to an hour of
+reports is buffered.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from worker.node.node import Engine
 from worker.session.numbers import scrape_metric
 
 REPORT_INTERVAL = 300  # seconds
-FIRST_REPORT_DELAY = 5.0  # seconds after the start, after which there is something to show
+FIRST_REPORT_DELAY = 5.0  # seconds; short, so that data is available soon after startup
 MAX_BUFFERED_REPORTS = 12
 _ZERO_COUNTERS = UsageCounters(0, 0)
 
 
 class UsageReporter:
-    """`run()` for as long as the worker runs, `serve()` during a session."""
+    """Samples and sends usage. Call `run` for the worker's lifetime and `serve` for each session."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
@@ -69,7 +69,7 @@ class UsageReporter:
 
 
 def build_usage_report(at: int, before: UsageSample, now: UsageSample, services: Mapping[str, str]) -> wire.Usage:
-    """`services`: their ids by those of tasks. A task that was not there before has counted from nothing since."""
+    """Compute the usage between two samples. `services` maps task IDs to service IDs. A new task's counters start from zero."""
     seconds = max(now.at - before.at, 1e-3)
     found: dict[str, wire.UsageSample] = {}
     for task, counted in now.tasks.items():
@@ -86,5 +86,5 @@ def build_usage_report(at: int, before: UsageSample, now: UsageSample, services:
 
 
 def _counter_delta(before: int, now: int) -> int:
-    """A container that was started again counts from 0."""
+    """Return a counter's increase, allowing for the reset when a container restarts."""
     return now - before if now >= before else now

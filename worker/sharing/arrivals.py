@@ -1,4 +1,4 @@
-"""The blobs that arrive at this node now: one at a time of each, and all of them for others to follow."""
+"""Tracks the blob downloads running on this node. Each blob has at most one, which others can read as it grows."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from worker.sharing.part import PartialBlob
 
 
 class ActiveDownloads:
-    """`locks`: who brings a blob holds its lock."""
+    """Indexes running downloads by digest. A task must hold a digest's entry in `locks` to download it."""
 
     def __init__(self, layout: StorageLayout) -> None:
         self._layout = layout
@@ -26,7 +26,7 @@ class ActiveDownloads:
 
     @contextmanager
     def register(self, digest: str, size: int, *, public: bool) -> Iterator[PartialBlob]:
-        """The blob's part, which others may follow until the block ends. The caller holds its lock."""
+        """Register a download, readable by others until the block exits. The caller must hold the digest's lock."""
         part = self._downloads[digest] = PartialBlob(self._layout.partial_blob(digest), digest, size, public=public)
         try:
             yield part

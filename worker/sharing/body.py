@@ -1,8 +1,7 @@
-"""The body of a large answer, in large pieces however slow the link is.
+"""Reads a large response body in large chunks, even on a slow link.
 
-A process that keeps up with its link is woken for every packet, and each time pays for a round of the loop, of TLS, of the HTTP parser and
-of all that wait for the bytes: several times what the bytes cost. So the kernel is told to wake it only when a piece is there
-(SO_RCVLOWAT).
+A process that keeps up with its link is woken for every packet. Each wakeup runs the event loop, TLS, the HTTP parser and all
+consumers, which costs several times more than handling the bytes. SO_RCVLOWAT makes the kernel wait for a full chunk instead.
 """
 
 from __future__ import annotations
@@ -14,13 +13,13 @@ from typing import Self
 
 import aiohttp
 
-CHUNK_SIZE = 1 << 18  # bytes: what asyncio takes from a socket at a time
-MAX_CHUNK_DELAY = 0.05  # seconds for which less than a piece is kept waiting
-_TLS_BUFFER_MARGIN = 1 << 15  # bytes that may have left the socket without having arrived: a part of a TLS record
+CHUNK_SIZE = 1 << 18  # bytes that asyncio reads from a socket at a time
+MAX_CHUNK_DELAY = 0.05  # seconds before a partial chunk is delivered
+_TLS_BUFFER_MARGIN = 1 << 15  # bytes that may be buffered in a partial TLS record
 
 
 class BatchedBodyReader:
-    """Iterate it for all pieces. A wait for one may be cancelled, and begun again."""
+    """Iterates over the chunks of a response body. A canceled read can safely be retried."""
 
     def __init__(self, answer: aiohttp.ClientResponse) -> None:
         self._content = answer.content
@@ -28,9 +27,7 @@ class BatchedBodyReader:
         transport = answer.connection.transport if answer.connection else None
         self._socket: socket.socket | None = transport.get_extra_info("socket") if transport else None
         self._low_watermark = 1
-        self._content.on_eof(
-            self._on_eof
-        )  # at once: the connection serves the next request before the last piece is taken
+        self._content.on_eof(self._on_eof)  # reset early: the connection is reused before the last chunk is read
 
     def __aiter__(self) -> Self:
         return self
@@ -50,7 +47,7 @@ class BatchedBodyReader:
     def _set_low_watermark(self, least: int) -> None:
         if self._socket is not None and least != self._low_watermark:
             self._low_watermark = least
-            with suppress(OSError):  # the connection is closed: reading tells that
+            with suppress(OSError):  # already closed; the next read reports it
                 self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, least)
 
     def _on_eof(self) -> None:

@@ -1,4 +1,4 @@
-"""Which blobs this node holds and receives, as it tells the managers."""
+"""Lists the blobs that this node has or is downloading, for reporting to the managers."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from common.wire import IncomingBlob
 from worker.images.layout import StorageLayout
 from worker.sharing.arrivals import ActiveDownloads
 
-MAX_REPORTED_BLOBS = 2000  # blobs that a node tells of: those that came last
+MAX_REPORTED_BLOBS = 2000  # the most recently used ones are reported
 
 
 class BlobInventory:
@@ -19,14 +19,14 @@ class BlobInventory:
         self._downloads = arrivals
 
     async def scan(self) -> dict[bytes, bool]:
-        """The raw digests of what is held → whether anybody may have it."""
+        """Map the raw digest of each stored blob to whether it is public."""
         return await asyncio.to_thread(self._scan)
 
     def _scan(self) -> dict[bytes, bool]:
         found = list[tuple[float, str, bool]]()
         with os.scandir(self._blob_dir) as entries:
             for entry in entries:
-                if len(entry.name) != 64:  # a file that is still written
+                if len(entry.name) != 64:  # a temporary file
                     continue
                 try:
                     status = entry.stat(follow_symlinks=False)

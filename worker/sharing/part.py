@@ -1,4 +1,4 @@
-"""A blob on its way into its `.part` file: resumed where it broke off, and followed by whoever reads it already."""
+"""Downloads a blob into a partial file, with support for resuming and for concurrent readers."""
 
 from __future__ import annotations
 
@@ -16,22 +16,25 @@ from common.errors import NoSpace, ShoalError
 from worker.images.layout import translate_disk_full
 from worker.node.refusal import RegistryError
 
-SEND_CHUNK_SIZE = 1 << 18  # bytes that are sent on at a time
+SEND_CHUNK_SIZE = 1 << 18  # bytes per write when forwarding a blob
 _READ_SIZE = 1 << 20
-_SIZE_UPDATE_STEP = 1 << 20  # bytes that are worth waking the child that follows the file
+_SIZE_UPDATE_STEP = 1 << 20  # bytes of progress before the extracting child is woken
+# worth retrying
 CONNECTION_ERRORS = (
     aiohttp.ClientError,
     TimeoutError,
     ConnectionError,
-)  # how a connection ends that may be another time
+)
 ProgressCallback = Callable[[int], None]
 T = TypeVar("T")
 
 
 class BlobStream(NamedTuple):
-    """A blob's bytes from `start` on, best in large pieces (body.py): each is written by itself.
+    """Holds a blob's bytes from offset `start`.
 
-    `upstream`: from its registry, not from another node.
+    Chunks should be large (worker/sharing/body.py), because each is a separate write.
+
+    `upstream` is set if they come from the registry rather than a peer.
     """
 
     start: int
@@ -40,21 +43,23 @@ class BlobStream(NamedTuple):
 
 
 class BlobSource(Protocol):
-    """Where one blob comes from."""
+    """Supplies the bytes of one blob."""
 
     def open(self, offset: int) -> AbstractAsyncContextManager[BlobStream]:
-        """Its bytes from `offset`, or somewhat before it, on. Raises one of BROKEN, Refusal, ShoalError."""
+        """Open a stream that starts at or before `offset`. Raises CONNECTION_ERRORS, Refusal and ShoalError."""
 
     async def handle_failure(self, error: Exception, *, progressed: bool) -> bool:
-        """The stream broke. Return once another try may help, True where no other node may wait for this one meanwhile; else
-        raise."""
+        """Handle a failed stream: return when it should be retried, or raise.
+
+        Return True if peers must stop waiting for this node's download.
+        """
 
 
 class PartialBlob:
-    """`done` of `size` bytes are in the file at `path`. Nothing of it is verified: who follows it does that.
+    """Represents a download with `bytes_done` of `size` bytes in the file `path`. Readers must verify the data themselves.
 
-    `public`: anybody in the cluster may have it. `leads`: it comes from the upstream now, and from here to other nodes. `sought`:
-    its fetching has begun.
+    `public` lets any node in the cluster fetch it. `from_upstream` is set while this node downloads it from the registry and
+    seeds it to peers. `started` is set by fetch().
     """
 
     def __init__(self, path: Path, digest: str, size: int, *, public: bool = False) -> None:
@@ -69,29 +74,29 @@ class PartialBlob:
             self.bytes_done = 0
         self.resumed = self.bytes_done > 0
         self.from_upstream = self.started = False
-        self._generation = 0  # another one after each restart: who follows must begin anew, too
+        self._generation = 0  # incremented to abort current readers
         self._changed = asyncio.Event()
-        self._last_chunk = b""  # what was written last: who keeps up needs neither a thread nor a copy to read it
+        self._last_chunk = b""  # last chunk written; saves up-to-date readers a disk read
 
     def close(self) -> None:
-        """Who follows it goes on to its end where all is there."""
+        """Close the file. Readers continue to the end if the download is complete, and are aborted otherwise."""
         os.close(self._file)
         if self.bytes_done < self.size:
             self.abort_readers()
 
     def restart(self) -> None:
-        """Forget what is there: it was not the right thing."""
+        """Discard the downloaded data because it was corrupt."""
         os.ftruncate(self._file, 0)
         self.bytes_done, self.resumed, self._last_chunk = 0, False, b""
         self.abort_readers()
 
     def abort_readers(self) -> None:
-        """End all that `follow` it: they are to look elsewhere."""
+        """Abort all current readers, so that they find another source."""
         self._generation += 1
         self._changed.set()
 
     async def size_updates(self) -> AsyncIterator[bytes]:
-        """How much there is, a line now and then, until all is there: for the child that follows the file."""
+        """Yield lines with the byte count so far until the download is complete, for the child process that extracts the file."""
         told = -1
         while told < self.size:
             if self.bytes_done >= min(told + (_SIZE_UPDATE_STEP if told > 0 else 1), self.size):
@@ -101,7 +106,7 @@ class PartialBlob:
                 await self._wait_for_change()
 
     async def read_from(self, start: int) -> AsyncGenerator[bytes, None]:
-        """The bytes from `start` on, as they come. Raises ConnectionAbortedError where they come no more."""
+        """Yield the bytes from `start` as they arrive. Raises ConnectionAbortedError if the download is abandoned."""
         file, life, position = os.dup(self._file), self._generation, start
         try:
             while position < self.size:
@@ -121,7 +126,7 @@ class PartialBlob:
             os.close(file)
 
     async def matches_digest(self) -> bool:
-        """Whether the bytes are those that the digest names."""
+        """Return whether the content matches the digest."""
         return await run_in_thread_shielded(_file_digest, self._file) == self.digest
 
     async def _wait_for_change(self) -> None:
@@ -129,7 +134,7 @@ class PartialBlob:
         await self._changed.wait()
 
     async def fetch(self, supply: BlobSource, told: ProgressCallback = lambda done: None) -> None:
-        """Get what is missing. Raises what the supply raises in the end, and NoSpace."""
+        """Download the remaining bytes, calling `told` with the running total. Raises the source's final error, or NoSpace."""
         self.started = True
         while self.bytes_done < self.size:
             before = self.bytes_done
@@ -151,7 +156,7 @@ class PartialBlob:
                     self.abort_readers()
 
     async def _write_all(self, chunks: AsyncIterator[bytes], skip: int, told: ProgressCallback) -> None:
-        """Without its first `skip` bytes."""
+        """Write the chunks, dropping the first `skip` bytes."""
         async for chunk in chunks:
             dropped = min(skip, len(chunk))
             skip -= dropped
@@ -171,8 +176,7 @@ class PartialBlob:
 
 
 async def run_in_thread_shielded(work: Callable[..., T], *arguments: Any) -> T:
-    """Run it in a thread, and wait for it even when cancelled: it works on a descriptor, whose number may be another file's
-    after it was closed."""
+    """Run `work` in a thread and wait for it even if canceled, so that its file descriptor is not closed and reused while in use."""
     running = asyncio.get_running_loop().run_in_executor(None, work, *arguments)
     try:
         return await asyncio.shield(running)

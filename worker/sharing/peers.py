@@ -1,4 +1,4 @@
-"""Asking other nodes' peer ports, over mutual TLS. What comes of blobs is not trusted: digests decide."""
+"""Sends requests to other nodes' peer ports over mutual TLS. Blob content is untrusted until its digest is verified."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ from worker.sharing.part import BlobStream
 
 BLOBS_PATH = "/shoal/v1/blobs/"
 GRANT_HEADER, STATE_HEADER, DONE_HEADER = "Shoal-Grant", "Shoal-State", "Shoal-Done"
-STATE_COMPLETE, STATE_DOWNLOADING = "whole", "arriving"  # what Shoal-State says of a blob
-NOT_FOUND_MESSAGE = "page not found"  # what a node says of an endpoint that it does not have
-CONNECT_TIMEOUT = 5.0  # seconds in which a node must take a connection, with its TLS
-RESPONSE_TIMEOUT = 10.0  # seconds in which it must begin to answer
-STALL_TIMEOUT = 3.0  # seconds without a byte after which it is asked how far it is itself
+STATE_COMPLETE, STATE_DOWNLOADING = "whole", "arriving"  # values of the Shoal-State header
+NOT_FOUND_MESSAGE = "page not found"  # a node's response for an unknown endpoint
+CONNECT_TIMEOUT = 5.0  # seconds, including the TLS handshake
+RESPONSE_TIMEOUT = 10.0  # seconds until the response must start
+STALL_TIMEOUT = 3.0  # seconds without data before checking the peer's progress
 
 
 class PeerClient(LazySessionPool):
-    """`context` for connections to nodes."""
+    """Pools connections to other nodes. `context` returns the TLS context, or None if this node has no certificate."""
 
     def __init__(self, context: Callable[[], ssl.SSLContext | None]) -> None:
         super().__init__(_create_session)
@@ -38,7 +38,7 @@ class PeerClient(LazySessionPool):
     async def open_blob(
         self, source: BlobSourceReply, digest: str, offset: int
     ) -> AsyncIterator[tuple[BlobStream, bool]]:
-        """The blob from `offset` on, and whether the node says that it has all of it. Inside `use()`."""
+        """Yield the blob's stream from `offset`, and whether the peer claims to have all of it. Call inside `use()`."""
         async with asyncio.timeout(RESPONSE_TIMEOUT) as limit:
             headers = {GRANT_HEADER: source.grant, "Range": f"bytes={offset}-"}
             async with self._request_blob("GET", source, digest, headers) as answer:
@@ -49,7 +49,7 @@ class PeerClient(LazySessionPool):
                 yield BlobStream(offset, self._read_chunks(answer, source, digest, offset)), whole
 
     async def blob_progress(self, source: BlobSourceReply, digest: str) -> tuple[int, int]:
-        """(bytes that the node has, bytes of the whole blob). Raises Unavailable where it has nothing of it."""
+        """Return (bytes the peer has, total size). Raises Unavailable if the peer does not have the blob."""
         async with (
             asyncio.timeout(RESPONSE_TIMEOUT),
             self._request_blob("HEAD", source, digest, {GRANT_HEADER: source.grant}) as answer,
@@ -61,7 +61,7 @@ class PeerClient(LazySessionPool):
     async def _read_chunks(
         self, answer: aiohttp.ClientResponse, source: BlobSourceReply, digest: str, position: int
     ) -> AsyncIterator[bytes]:
-        """Raises TimeoutError or Unavailable where the node does not send what it has; it may wait for more itself."""
+        """Yield the body. A stall is tolerated while the peer itself is waiting for data; otherwise raise TimeoutError or Unavailable."""
         body, behind = BatchedBodyReader(answer), False
         while True:
             try:
@@ -84,7 +84,7 @@ class PeerClient(LazySessionPool):
         return self.request(method, source.address, f"{BLOBS_PATH}{digest}", headers=headers)
 
     def request(self, method: str, address: str, path: str, **options: Any) -> aiohttp.client._RequestContextManager:
-        """A request to any endpoint of the node with its peer port at `address`, with aiohttp's `options`. Inside `use()`."""
+        """Send a request to the peer port at `address`, passing `options` to aiohttp. Call inside `use()`."""
         context = self._ssl_context()
         if context is None:
             raise Unavailable("this node has no certificate: it is in no cluster with others, or it is locked")
@@ -94,7 +94,7 @@ class PeerClient(LazySessionPool):
     async def checked_request(
         self, method: str, address: str, path: str, **options: Any
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """The same for who wants nothing but a good answer. Raises what the node says instead, and Unavailable."""
+        """Send a request and yield its response if it succeeded. Raises the peer's error, or Unavailable."""
         if not address:
             raise Unavailable("it takes no connections from other nodes")
         async with self.request(method, address, path, **options) as answer:
@@ -114,7 +114,7 @@ def _error_message(body: bytes) -> str:
 
 
 def _create_session() -> aiohttp.ClientSession:
-    """Some answers may take an hour: that the node has lost its power meanwhile, only the kernel can find out."""
+    """Create a session with TCP keepalive: some responses take an hour, so only the kernel can detect that a peer has died."""
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT)
     connector = aiohttp.TCPConnector(socket_factory=keepalive_socket)
     return aiohttp.ClientSession(connector=connector, timeout=timeout, auto_decompress=False, read_bufsize=1 << 20)

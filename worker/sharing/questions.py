@@ -1,6 +1,6 @@
-"""The shared cache's part of a node's session: which blobs the node holds goes up, questions where to get one come back answered.
+"""Reports this node's blobs to the managers and queries them for blob sources, over the node's session.
 
-Without a session nobody can be asked: blobs come from the upstream then.
+Without a session, blobs come from the upstream registry.
 """
 
 from __future__ import annotations
@@ -15,29 +15,30 @@ from common.errors import Unavailable
 from common.ids import object_id
 from worker.sharing.inventory import BlobInventory
 
-RESPONSE_TIMEOUT = 10.0  # seconds that the managers may take to answer, as long as the session lasts
-RECONNECT_GRACE_PERIOD = (
-    3.0  # seconds within which a session that was lost may be followed by another: managers come and go
-)
-FULL_REPORT_JITTER = 2.0  # seconds over which nodes that have to tell everything do so: they may be many at once
-REPORT_DEBOUNCE = 0.05  # seconds that news waits for company
-REPORT_INTERVAL = 10.0  # seconds between two words that blobs are still arriving
-MAX_DIGESTS_PER_MESSAGE = 1000  # digests in one message
+RESPONSE_TIMEOUT = 10.0  # seconds to wait for a manager's reply
+RECONNECT_GRACE_PERIOD = 3.0  # seconds to wait for a new session after losing one
+FULL_REPORT_JITTER = 2.0  # maximum seconds; many nodes may send full reports together
+REPORT_DEBOUNCE = 0.05  # seconds to batch changes
+REPORT_INTERVAL = 10.0  # seconds between reports of running downloads
+MAX_DIGESTS_PER_MESSAGE = 1000
 
 Send = Callable[[wire.Message], Awaitable[None]]
 
 
 class BlobLocator:
-    """`serve` belongs to each session in turn; `receive` gets its messages. `grant_key`, `removed`: as the managers told last."""
+    """Exchanges blob locations with the managers. Each session runs `serve` and passes its messages to `receive`.
+
+    `grant_key` and `removed_nodes` are the latest values from the managers.
+    """
 
     def __init__(self, inventory: BlobInventory) -> None:
         self._inventory = inventory
         self._send: Send | None = None
-        self._disconnected_at = -RECONNECT_GRACE_PERIOD  # when the last session ended, by the event loop's clock
+        self._disconnected_at = -RECONNECT_GRACE_PERIOD  # event loop time when the last session ended
         self._reconnected = asyncio.Event()
         self._pending_requests: dict[str, asyncio.Future[wire.BlobSourceReply]] = {}
         self._changed = asyncio.Event()
-        self._reported: dict[bytes, bool] = {}  # raw digest → whether it is public
+        self._reported: dict[bytes, bool] = {}  # raw digest → is public
         self._abandoned: list[bytes] = []
         self._needs_full_report = False
         self.grant_key = b""
@@ -45,17 +46,17 @@ class BlobLocator:
         self.on_removed: Callable[[frozenset[str]], None] = lambda removed: None
 
     def schedule_report(self) -> None:
-        """What the node holds has changed."""
+        """Schedule a report because the node's blobs have changed."""
         self._changed.set()
 
     def report_abandoned(self, digest: str) -> None:
-        """The node receives the blob no more, and does not have it."""
+        """Report that the download of a blob was abandoned."""
         self._abandoned.append(raw_digest(digest))
         self._changed.set()
 
     @property
     def connected(self) -> bool:
-        """Whether there is a manager to ask."""
+        """Return whether there is a session with a manager."""
         return self._send is not None
 
     def receive(self, message: wire.BlobSourceReply | wire.Recount | wire.MembershipUpdate) -> None:
@@ -72,7 +73,7 @@ class BlobLocator:
                 self.on_removed(self.removed_nodes)
 
     async def _wait_for_session(self) -> Send:
-        """The present session's; one that was lost a moment ago is waited for. Raises Unavailable."""
+        """Return the current session's send function, waiting briefly if one was just lost. Raises Unavailable."""
         with suppress(TimeoutError):
             async with asyncio.timeout_at(self._disconnected_at + RECONNECT_GRACE_PERIOD):
                 while self._send is None:
@@ -92,7 +93,7 @@ class BlobLocator:
         upstream: bool = True,
         joins: bool = True,
     ) -> wire.BlobSourceReply:
-        """Where to get a blob. Raises Unavailable where no manager answers."""
+        """Request a source for a blob. Raises Unavailable if no manager responds."""
         question = wire.BlobSourceRequest(
             id=object_id(),
             digest=raw_digest(digest),
@@ -107,12 +108,12 @@ class BlobLocator:
                 while True:
                     with suppress(ConnectionError):
                         return await self._request(await self._wait_for_session(), question)
-                    await asyncio.sleep(REPORT_DEBOUNCE)  # the session has ended: the next one's manager is asked
+                    await asyncio.sleep(REPORT_DEBOUNCE)  # the session closed; retry on the next one
         except TimeoutError:
             raise Unavailable("the manager does not answer which node has the blob") from None
 
     async def _request(self, send: Send, question: wire.BlobSourceRequest) -> wire.BlobSourceReply:
-        """Raises ConnectionError where the session ends first."""
+        """Send a request and wait for its reply. Raises ConnectionError if the session closes first."""
         waiting: asyncio.Future[wire.BlobSourceReply] = asyncio.get_running_loop().create_future()
         self._pending_requests[question.id] = waiting
         try:
@@ -122,7 +123,7 @@ class BlobLocator:
             del self._pending_requests[question.id]
 
     async def serve(self, send: Send) -> None:
-        """Tell what the node holds for as long as the session lasts."""
+        """Report the node's blobs for the duration of a session."""
         self._reported, self._send = {}, send
         self._reconnected.set()
         try:
@@ -149,7 +150,7 @@ class BlobLocator:
         now = await self._inventory.scan()
         gained = [digest for digest, public in now.items() if self._reported.get(digest) != public]
         receiving = self._inventory.downloading()
-        again = {arriving.digest for arriving in receiving}  # to say that these are lost would cost them their places
+        again = {arriving.digest for arriving in receiving}  # reporting these as lost would deregister the downloads
         lost = [*self._abandoned, *(digest for digest in self._reported if digest not in now and digest not in again)]
         self._abandoned.clear()
         self._reported = now
@@ -163,7 +164,7 @@ class BlobLocator:
 
 
 def raw_digest(digest: str) -> bytes:
-    """As it goes over the wire."""
+    """Convert a digest to its binary wire format."""
     return bytes.fromhex(digest.removeprefix("sha256:"))
 
 

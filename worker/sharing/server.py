@@ -1,8 +1,8 @@
-"""The peer port: other nodes of the cluster fetch blobs here, complete ones and those that still arrive. Managers' nodes reach
-tasks' containers here, too (common/reach.py).
+"""Serves the peer port, where other nodes fetch complete or still downloading blobs, and manager nodes reach task containers
+(common/reach.py).
 
-Mutual TLS, and a manager's grant for each blob: so a node that was removed is out at once, and what its upstream shows only to
-some goes only to nodes that proved to be among them.
+Connections use mutual TLS, and each blob requires a grant from a manager. A removed node therefore loses access immediately, and
+private blobs go only to nodes that the upstream registry has authorized.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ from worker.sharing.part import SEND_CHUNK_SIZE, run_in_thread_shielded
 from worker.sharing.peers import BLOBS_PATH, DONE_HEADER, GRANT_HEADER, STATE_COMPLETE, STATE_DOWNLOADING, STATE_HEADER
 from worker.sharing.questions import BlobLocator, raw_digest
 
-READ_SIZE = 1 << 20  # bytes that are read from the disk at a time
-MAX_CONCURRENT_STREAMS = 256  # that are served at once
+READ_SIZE = 1 << 20  # bytes per disk read
+MAX_CONCURRENT_STREAMS = 256
 _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 _RANGE = re.compile(r"bytes=(\d+)-")
 
 
 class BlobAvailability(NamedTuple):
-    """What is here of a blob: `done` of `size` bytes."""
+    """Describes the local state of a blob: `done` of `size` bytes are available."""
 
     size: int
     done: int
@@ -49,7 +49,7 @@ PeerHandler = Callable[[web.Request, Peer], Awaitable[web.StreamResponse]]
 
 
 class PeerRoute(NamedTuple):
-    """An endpoint of another part of the daemon, for nodes of this cluster alone. `answer` is told which one asks."""
+    """Declares another component's endpoint for cluster nodes only. The handler `answer` receives the calling peer."""
 
     method: str
     path: str
@@ -57,7 +57,7 @@ class PeerRoute(NamedTuple):
 
 
 class PeerServer:
-    """`containers` answers who may reach them."""
+    """Serves the peer port. `containers` handles authorized requests for containers."""
 
     def __init__(
         self,
@@ -73,13 +73,13 @@ class PeerServer:
         self._downloads = arrivals
         self._locator = line
         self._cluster_id = ""
-        self._open_requests: dict[int, tuple[web.Request, str]] = {}  # by the request's identity, and who sent it
-        self._active_streams = 0  # blobs
+        self._open_requests: dict[int, tuple[web.Request, str]] = {}  # id(request) → (request, caller's node id)
+        self._active_streams = 0
         line.on_removed = self._disconnect_removed
 
     @asynccontextmanager
     async def serve(self, host: str, port: int, tls: Tls, cluster_id: str) -> AsyncIterator[int]:
-        """Listen while the context is open; the port, which is another one where `port` is in use. Raises OSError."""
+        """Listen during the block and yield the actual port, which differs if `port` is in use. Raises OSError."""
         app = http.create_application()
         app.middlewares.insert(0, close_after_response)
         app.router.add_get(BLOBS_PATH + "{digest}", self._serve_blob)
@@ -149,14 +149,14 @@ class PeerServer:
                     view = memoryview(chunk)
                     for at in range(0, len(view), SEND_CHUNK_SIZE):
                         await response.write(view[at : at + SEND_CHUNK_SIZE])
-        except ConnectionAbortedError:  # it arrives here no more
+        except ConnectionAbortedError:  # the download was abandoned
             if request.transport is not None:
                 request.transport.abort()
             return
         await response.write_eof()
 
     def _authenticate_peer(self, request: web.Request) -> Peer:
-        """Who asks. Raises Unauthorized, Forbidden."""
+        """Return the calling node. Raises Unauthorized and Forbidden."""
         peer = peer_from_request(request)
         if peer is None:
             raise Unauthorized("a node's certificate is needed here: this port is for the nodes of the cluster")
@@ -165,7 +165,7 @@ class PeerServer:
         return peer
 
     def _authorize_blob(self, request: web.Request, digest: str) -> tuple[str, bool]:
-        """Who asks, and whether it may have private content. Raises Unauthorized, Forbidden."""
+        """Check the grant, and return the caller's node id and whether it may fetch private content. Raises Unauthorized and Forbidden."""
         peer = self._authenticate_peer(request)
         grant = request.headers.get(GRANT_HEADER, "")
         proved = grants.verify_grant(self._locator.grant_key, grant, peer.node_id, raw_digest(digest), now=time.time())
@@ -177,7 +177,7 @@ class PeerServer:
 
     def _availability(self, digest: str) -> BlobAvailability:
         part = self._downloads.get(digest)
-        # One that waits for its turn is not offered: who waited for it might hold the turn of what this node waits for.
+        # Do not offer a download that is still queued: two nodes could deadlock, each holding the slot that the other needs.
         if part is not None and part.started:
             return BlobAvailability(part.size, part.bytes_done, part.public, whole=False)
         try:
@@ -195,14 +195,14 @@ class PeerServer:
             del self._open_requests[id(request)]
 
     def _disconnect_removed(self, removed: frozenset[str]) -> None:
-        """Nodes that left the cluster get nothing more of what they have open."""
+        """Abort the open requests of nodes that were removed from the cluster."""
         for request, asker in self._open_requests.values():
             if asker in removed and request.transport is not None:
                 request.transport.abort()
 
 
 async def read_file_from(path: Path, start: int) -> AsyncGenerator[bytes, None]:
-    """The content of a file from `start` on, also where it loses its name meanwhile."""
+    """Yield a file's content from `start`, even if the file is unlinked in the meantime."""
     file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         while data := await run_in_thread_shielded(os.pread, file, READ_SIZE, start):
@@ -213,7 +213,7 @@ async def read_file_from(path: Path, start: int) -> AsyncGenerator[bytes, None]:
 
 
 def _bind_socket(host: str, port: int) -> socket:
-    """Where the port is taken, on another one; where `host` is no address of this machine, on all of them. Raises OSError."""
+    """Bind a socket, falling back to a free port if `port` is in use and to all addresses if `host` is not local. Raises OSError."""
     try:
         return http.listen_tcp(host or ("::" if has_dualstack_ipv6() else "0.0.0.0"), port)
     except OSError as error:
@@ -225,7 +225,7 @@ def _bind_socket(host: str, port: int) -> socket:
 
 
 def _range_start(request: web.Request, size: int) -> int:
-    """The first byte that is wanted. Raises InvalidArgument."""
+    """Return the start offset from the Range header. Raises InvalidArgument."""
     text = request.headers.get("Range", "bytes=0-")
     found = _RANGE.fullmatch(text)
     if found is None or int(found[1]) > size:

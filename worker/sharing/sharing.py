@@ -1,4 +1,4 @@
-"""This node's part in the cluster's shared cache: its peer port, its line to the managers, and blobs brought from other nodes."""
+"""Wires together this node's side of blob sharing: the peer port, reports to the managers and downloads from other nodes."""
 
 from __future__ import annotations
 
@@ -29,15 +29,15 @@ from worker.sharing.questions import BlobLocator
 from worker.sharing.server import PeerRoute, PeerServer
 from worker.sharing.supply import BlobRequest, ClusterBlobSource, PeerQuarantine, Upstream
 
-CACHE_TRIM_INTERVAL = 60.0  # seconds between looks at what is cached
+CACHE_TRIM_INTERVAL = 60.0  # seconds between checks of the cache size
 ADDRESS_WAIT_TIMEOUT = 2.0  # seconds that a session waits for the peer port
-LISTEN_RETRY_DELAY = 5.0  # seconds until the port is tried again that could not be listened on
+LISTEN_RETRY_DELAY = 5.0  # seconds
 
 log = structlog.get_logger()
 
 
 class BlobSharing:
-    """`run()` serves other nodes for as long as this one is in a cluster. `address` is where, empty where nowhere."""
+    """Shares blobs with other nodes. `run()` serves them while this node is in a cluster, at `address` (empty if not listening)."""
 
     def __init__(self, settings: Settings, parts: ImageComponents, membership: Membership | None = None) -> None:
         self._settings = settings
@@ -48,22 +48,25 @@ class BlobSharing:
         self.locator = BlobLocator(BlobInventory(parts.layout, self.downloads))
         self.peers = PeerClient(self._ssl_context)
         self.address = ""
-        self._address_known = asyncio.Event()  # whether and where it serves in its present life is known
+        self._address_known = asyncio.Event()  # set once `address` is final for this membership
 
     @property
     def connected(self) -> bool:
-        """Whether this node is in a cluster with others, and a manager can be asked which of them has a blob."""
+        """Return whether this node serves peers and can query a manager for blob sources."""
         return bool(self.address) and self.locator.connected
 
     def blob_source(self, want: BlobRequest, upstream: Upstream | None = None) -> ClusterBlobSource:
-        """Where a blob comes from. Use it inside `peers.use()`."""
+        """Return a source for a blob. Use it inside `peers.use()`."""
         return ClusterBlobSource(want, self.locator, self.peers, self._quarantine, upstream)
 
     async def ensure_blob(
         self, hold: PinSet, want: BlobRequest, size: int | None = None, upstream: Upstream | None = None
     ) -> Path:
-        """The blob in this node's store, verified, pinned by `hold`; fetched where it is not there. Without its `size` only
-        nodes that have all of it are asked. Raises NotFound where neither a node nor an `upstream` has it."""
+        """Return the path of a verified blob, pinned in `hold`, fetching it if necessary.
+
+        If `size` is unknown, only nodes with the complete blob are queried for it. Raises NotFound if neither a node nor
+        `upstream` has it.
+        """
         hold.add(want.digest)
         path = self._components.blobs.path(want.digest)
         async with self.downloads.locks[want.digest], self.peers.use():
@@ -80,21 +83,21 @@ class BlobSharing:
 
     @asynccontextmanager
     async def open(self, source: BlobSourceReply, digest: str, offset: int) -> AsyncIterator[BlobStream]:
-        """A blob from `offset` on, from a node that is known to hold it."""
+        """Stream a blob from a node that is known to hold it, starting at `offset`."""
         async with self.peers.use(), self.peers.open_blob(source, digest, offset) as (stream, _):
             yield stream
 
     def active_download(self, digest: str) -> PartialBlob | None:
-        """The blob as it comes in now, if it does: to be followed."""
+        """Return the blob's running download, which can be read as it grows, or None."""
         return self.downloads.get(digest)
 
     async def wait_for_download(self, digest: str) -> None:
-        """Return once nobody on this node fetches the blob."""
+        """Wait until no download of the blob is running on this node."""
         async with self.downloads.locks[digest]:
             return
 
     def announce_blobs(self) -> None:
-        """What this node has is more than it was: the managers hear of it at once."""
+        """Report new blobs to the managers without waiting for the next interval."""
         self.locator.schedule_report()
 
     async def _fetch(self, hold: PinSet, want: BlobRequest, size: int, supply: ClusterBlobSource) -> None:
@@ -131,12 +134,11 @@ class BlobSharing:
     # -- serving
 
     async def wait_for_address(self) -> None:
-        """Return once `address` is known, or soon: managers are to hear of it with all else about the node."""
+        """Wait briefly until `address` is known, so that it is included when the node registers with the managers."""
         await wait_event(ADDRESS_WAIT_TIMEOUT, self._address_known)
 
     async def run(self, containers: Handler, routes: Sequence[PeerRoute] = ()) -> None:
-        """Serve other nodes, and keep what is cached within its limit, for ever. `containers` answers managers' nodes that reach for
-        tasks' containers."""
+        """Serve other nodes and trim the blob cache until canceled. `containers` handles managers' requests for task containers."""
         async with asyncio.TaskGroup() as group:
             group.create_task(supervise("cached blobs", self._trim_cache_periodically), name="cached blobs")
             group.create_task(self._serve_forever(containers, routes), name="peer port")
@@ -147,7 +149,7 @@ class BlobSharing:
             await self._components.garbage.trim()
 
     async def _serve_forever(self, containers: Handler, routes: Sequence[PeerRoute]) -> None:
-        """At the node's address, whatever it becomes."""
+        """Serve on the node's advertised address, rebinding whenever it changes."""
         member = self._membership
         assert member is not None
         server = PeerServer(self._components.blobs, self.downloads, self.locator, containers, routes)

@@ -1,6 +1,6 @@
-"""Where one blob comes from: a node that has or receives it, as the managers say, or the upstream; another one where that fails.
+"""Selects the source of a blob: a peer chosen by the managers or the upstream registry, switching to another on failure.
 
-Whoever gives it, nothing is trusted: who asked for the blob compares its digest, and says when it was wrong.
+No source is trusted. The caller verifies the digest and reports a mismatch.
 """
 
 from __future__ import annotations
@@ -20,29 +20,30 @@ from worker.sharing.part import BlobStream
 from worker.sharing.peers import PeerClient
 from worker.sharing.questions import BlobLocator
 
-MAX_DIGEST_MISMATCHES = 2  # times that a blob may turn out to be wrong; then it comes from the upstream alone
-MAX_FAILED_PEERS = 8  # nodes that may fail one blob; then it comes from the upstream alone
-QUARANTINE_DURATION = (
-    3600.0  # seconds for which nothing is fetched from a node that gave wrong bytes for a blob that it has
-)
+MAX_DIGEST_MISMATCHES = 2  # after this many, only the upstream is used
+MAX_FAILED_PEERS = 8  # after this many, only the upstream is used
+QUARANTINE_DURATION = 3600.0  # seconds to avoid a node that served a corrupt blob
 
 log = structlog.get_logger()
 
 
 class Upstream(Protocol):
-    """A blob's registry."""
+    """Supplies a blob from its registry."""
 
     def open(self, digest: str, offset: int) -> AbstractAsyncContextManager[BlobStream]: ...
 
     async def handle_failure(self, error: Exception, *, progressed: bool) -> None:
-        """Return after a pause where trying again may help, else raise."""
+        """Sleep and return if the download should be retried; otherwise raise."""
 
 
 @dataclass(frozen=True)
 class BlobRequest:
-    """A blob that is wanted. `proved`: the upstream itself has shown that it may be had; `public`: by anybody, so that it may be
-    given to anybody. With `joins` others may get it from here while it arrives. `cached`: it stays while there is room for it, although
-    no image names it."""
+    """Describes a blob to fetch.
+
+    `proved` means that the upstream registry has authorized this node to read it, and `public` that it needs no authorization.
+    `joins` lets peers fetch it from this node during the download. `cached` keeps it while space permits, even if no image
+    references it.
+    """
 
     digest: str
     proved: bool = False
@@ -52,7 +53,7 @@ class BlobRequest:
 
 
 class PeerQuarantine:
-    """Nodes that gave wrong bytes."""
+    """Tracks the nodes that recently served corrupt blobs."""
 
     def __init__(self) -> None:
         self._expiry_times: dict[str, float] = {}
@@ -67,7 +68,7 @@ class PeerQuarantine:
 
 
 class ClusterBlobSource:
-    """A Supply (part.py) of one blob. Use it inside `peers.use()`."""
+    """Implements `BlobSource` for one blob, using peers and the upstream. Use it inside `peers.use()`."""
 
     def __init__(
         self,
@@ -85,7 +86,7 @@ class ClusterBlobSource:
         self._can_use_upstream = upstream is not None
         self._source: BlobSourceReply | None = None
         self._excluded_nodes: list[str] = []
-        self._contributors: dict[str, bool] = {}  # nodes that gave bytes → whether they said to have all
+        self._contributors: dict[str, bool] = {}  # node that sent data → whether it claimed the complete blob
         self._failure: Exception | None = None
         self._mismatch_count = 0
 
@@ -125,9 +126,10 @@ class ClusterBlobSource:
         return False
 
     def record_mismatch(self) -> bool:
-        """The bytes were wrong. True where it makes sense to fetch them once more: not all came from the upstream.
+        """Record a digest mismatch. Return True if a retry may help, because some data came from peers.
 
-        A node that said to have all of it is to blame; one that only passed on what it got may have been deceived itself.
+        Only nodes that claimed the complete blob are quarantined. A node that was relaying its own download may have received bad
+        data itself.
         """
         guilty = [node for node, whole in self._contributors.items() if whole]
         for node in guilty:

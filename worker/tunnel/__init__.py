@@ -1,34 +1,36 @@
-"""The tunnel between nodes: on a manager's node, users work with a task's container wherever it runs.
+"""Tunnels Engine API requests between nodes, so that users on a manager node can work with a task's container wherever it runs.
 
-**What it is for.** Docker's clients talk to one daemon, and a task's container may be on any node. `docker exec web.1`, `logs`, `cp`,
-`stats` and their like, asked of a manager's node, are answered by the container's node as if the client had asked there.
+**Purpose.** Docker clients talk to one daemon, but a task's container may be on any node. When `docker exec web.1`, `logs`, `cp`,
+`stats` and similar requests reach a manager node, the container's node serves them as if the client were connected to it.
 
-**Which way a request goes.**
+**Request path.**
 
-    client ──▶ proxy ──▶ pool ══ web socket over TLS, to the peer port ══▶ server ──▶ Engine API
-               a manager's node                                            the container's node
+    client ──▶ proxy ──▶ pool ══ WebSocket over TLS, to the peer port ══▶ server ──▶ Engine API
+               manager node                                               container's node
 
-1. A node looks at home first: the proxy (proxy.py) takes only what would end in "No such container" or "No such exec instance".
-2. Its manager says on which node the container is, and gives a grant for that node (common/reach.py). Managers know the containers
-   of tasks alone: for another one, an admin's request looks on all nodes whose owners allow that (listing.py).
-3. The pool (pool.py) has a connection to that node, or opens one.
-4. A stream (stream.py) is the client's HTTP connection within it, byte for byte, with an end of each direction of its own.
-5. The server (server.py) leads it to an Engine API that has nothing but the endpoints which other nodes may use.
+1. Local containers come first. The proxy (worker/tunnel/proxy.py) handles only requests that fail with "No such container" or "No
+   such exec instance".
+2. The manager returns the container's node and a grant for it (common/reach.py). Managers know only task containers. For any
+   other container, an admin's request searches all nodes that allow it (worker/tunnel/listing.py).
+3. The pool (worker/tunnel/pool.py) reuses or opens a connection to that node.
+4. A stream (worker/tunnel/stream.py) carries the client's HTTP connection byte for byte, and supports half-close.
+5. The server (worker/tunnel/server.py) passes it to an Engine API that has only the endpoints open to other nodes.
 
-What all nodes have to say goes the same way, to all of them at once, this one included: the list of containers (listing.py), and
-what tasks use (usage.py).
+Cluster-wide queries use the same path and go concurrently to all nodes, including this one: the container list
+(worker/tunnel/listing.py) and resource usage (worker/tunnel/usage.py).
 
-**Who may.** The node that was asked applies its user's role first, as to any request. The other node trusts no name that it is
-told, but a grant: it is for this one node, names the node that shows it, which proves itself by its certificate, and is good for
-minutes (common/grants.py). Managers give grants to their own nodes only. Then its own rules hold: which endpoints, and
-only containers of tasks, unless its owner says `--managers-reach all`. Who asked goes along for its audit log (common/caller.py).
+**Authorization.** The receiving node first enforces the user's role, as for any request. The target node requires a grant, which
+is valid for a few minutes and for that target only, and which names the presenting node, authenticated by its certificate
+(common/grants.py). Managers issue grants only to their own nodes. The target then applies its own rules: only the allowed
+endpoints, and only task containers unless it runs with `--managers-reach all`. The caller's identity is forwarded for its audit
+log (common/caller.py).
 
-**What ends when.**
+**Connection lifetime.**
 
-* A client that ends its input still reads the output. The end of the answer ends the request; the connection then waits in the
-  pool for the next one, for some seconds.
-* A client that goes away is gone for the other node too: the connection is reset, unless the answer ends in that moment.
-* A node that goes away is noticed within seconds, also while nothing is said (common/watched.py). Until the answer has begun the
-  client gets a sentence that names the node; afterwards its connection ends.
-* An exec or a container ends by none of this: it lives as it would after a client of its own node.
+* A client that closes its input can still read output. The request ends with the response, and the connection then stays in the
+  pool for a few seconds.
+* If the client disconnects, the connection to the target is reset, unless the response is just finishing.
+* An unreachable node is detected within seconds, even on an idle connection (common/watched.py). Before the response starts, the
+  client gets an error that names the node; after that, its connection is closed.
+* Execs and containers behave exactly as they would if a local client had disconnected.
 """

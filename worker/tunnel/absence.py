@@ -1,4 +1,7 @@
-"""`shoal node ok-to-stop`: what would not work while a node is away. The manager knows of services, the node of its other containers."""
+"""Serves `shoal node ok-to-stop`, which reports what would break while a node is down.
+
+The manager reports on services, and the node itself on its standalone containers.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,7 @@ def routes(manager: ManagerApi, pool: TunnelPool) -> list[web.RouteDef]:
 
 
 def add_container_findings(told: StopImpact, answer: object) -> StopImpact:
-    """`answer`: the node's Sample, or the ShoalError that says why there is none."""
+    """Add findings about standalone containers. `answer` is the node's UsageSample, or the ShoalError from requesting it."""
     known = None if isinstance(answer, ShoalError) else msgspec.convert(answer, UsageSample).others
     if known is None:
         why = answer.message if isinstance(answer, ShoalError) else "it runs an older Shoal"

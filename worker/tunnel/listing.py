@@ -1,5 +1,7 @@
-"""Containers of all nodes: those of tasks in one list (`GET /shoal/v1/containers`), and one of no task by what a user calls it, on
-nodes whose owners let managers reach all (`--managers-reach all`)."""
+"""Lists the task containers of all nodes (`GET /shoal/v1/containers`) and finds standalone containers by name or ID.
+
+Standalone containers can be found only on nodes that run with `--managers-reach all`.
+"""
 
 from __future__ import annotations
 
@@ -16,8 +18,8 @@ from common.reach import LOCATE_PATH, ContainerLocation, NodeLocation
 from worker.membership.manager import ManagerApi
 from worker.tunnel.pool import TunnelPool
 
-LIST_TIMEOUT = 15.0  # seconds for one node
-FIND_TIMEOUT = 3.0  # the same: who asks may only want to hear that there is no such container
+LIST_TIMEOUT = 15.0  # seconds per node
+FIND_TIMEOUT = 3.0  # seconds per node; short, because it delays every "no such container" error
 
 
 class _ContainerRef(msgspec.Struct):
@@ -27,7 +29,7 @@ class _ContainerRef(msgspec.Struct):
 
 def routes(manager: ManagerApi, pool: TunnelPool) -> list[web.RouteDef]:
     async def list_containers(request: web.Request) -> web.Response:
-        """The query is that of GET /containers/json. `Warnings` has a sentence for each node that is missing."""
+        """List containers, taking the query parameters of GET /containers/json. `Warnings` has an entry for each missing node."""
         limit = query_int(request, "limit", 0) or 0
         query = request.rel_url.without_query_params("limit").raw_query_string
         manager.require_local_manager()
@@ -51,7 +53,7 @@ def routes(manager: ManagerApi, pool: TunnelPool) -> list[web.RouteDef]:
 async def find_standalone_container(
     pool: TunnelPool, places: Sequence[NodeLocation], name: str
 ) -> ContainerLocation | None:
-    """The container of no task. Nodes that cannot be asked have none; where several have one it raises InvalidArgument."""
+    """Search the nodes for a standalone container, skipping those that fail. Raises InvalidArgument if several have a match."""
     answers = await pool.get_all(places, f"/containers/{quote(name, safe='')}/json", FIND_TIMEOUT)
     found = [(place, told) for place, told in answers if not isinstance(told, ShoalError)]
     if len(found) > 1:

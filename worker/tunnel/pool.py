@@ -1,4 +1,4 @@
-"""The pool: connections to other nodes' ends of the tunnel, and to this node's own. Each carries one request at a time."""
+"""Pools connections to the tunnel servers of all nodes, including this one. Each connection carries one request at a time."""
 
 from __future__ import annotations
 
@@ -19,17 +19,15 @@ from worker.sharing.peers import CONNECT_TIMEOUT, GRANT_HEADER
 from worker.tunnel.stream import CHUNK_SIZE, TunnelStream, WebSocketStream, abort_on_disconnect
 
 DRAIN_TIMEOUT = (
-    0.2  # seconds that an answer may take to end after who asked has gone, as clients do that have read all of it
+    0.2  # seconds for a response to finish after its client disconnects, as clients do once they have read it all
 )
-IDLE_TIMEOUT = (
-    15.0  # seconds that a connection stays open for the next request: to open one takes longer than most requests
-)
-MAX_CONCURRENT_NODES = 32  # nodes that are asked for one answer
+IDLE_TIMEOUT = 15.0  # seconds; opening a connection takes longer than most requests
+MAX_CONCURRENT_NODES = 32  # per cluster-wide query
 LocalConnector = Callable[[], AbstractAsyncContextManager[TunnelStream]]
 
 
 class TunnelNotServed(NotFound):
-    """The node is of an earlier release, or serves no other nodes."""
+    """Reports that the node runs an earlier release or does not serve other nodes."""
 
 
 class _Connection(NamedTuple):
@@ -48,17 +46,17 @@ class _Connection(NamedTuple):
 
 
 class TunnelPool:
-    """`own` connects to this node's own end."""
+    """Opens and reuses tunnel connections. `own` connects to this node's own tunnel server."""
 
     def __init__(self, membership: Membership, own: LocalConnector) -> None:
         self._membership = membership
         self._connect_local = own
-        self._idle: dict[_Connection, asyncio.TimerHandle] = {}  # with what closes it
+        self._idle: dict[_Connection, asyncio.TimerHandle] = {}  # with their expiry timers
         self._closing: set[asyncio.Task[None]] = set()
 
     @asynccontextmanager
     async def connect(self, place: NodeLocation) -> AsyncIterator[TunnelStream]:
-        """For one request, whose answer is read to its end. Raises NotServed, Unavailable."""
+        """Yield a stream for one request, whose response must be read to the end. Raises TunnelNotServed, Unavailable."""
         if place.node_id == self._membership.node_id:
             async with self._connect_local() as own:
                 yield own
@@ -78,7 +76,7 @@ class TunnelPool:
         self._return_to_pool(connection)
 
     async def get(self, place: NodeLocation, target: str) -> Any:
-        """The JSON that the node has there. Raises what it answers, NotServed, Unavailable."""
+        """GET `target` from a node and decode the JSON. Raises the node's error, TunnelNotServed or Unavailable."""
         data = bytearray()
         async with self.connect(place) as stream:
             await stream.send(f"GET {target} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n".encode())
@@ -96,7 +94,7 @@ class TunnelPool:
     async def get_all(
         self, places: Sequence[NodeLocation], target: str, limit: float
     ) -> list[tuple[NodeLocation, Any]]:
-        """What each node has there, or the ShoalError that says why not; `limit` in seconds for one of them."""
+        """GET `target` from all nodes concurrently. Return each node's JSON or ShoalError. `limit` is the timeout per node, in seconds."""
         free = asyncio.Semaphore(MAX_CONCURRENT_NODES)
 
         async def query_node(place: NodeLocation) -> tuple[NodeLocation, Any]:
@@ -161,7 +159,7 @@ class TunnelPool:
 
 
 async def _try_drain(stream: WebSocketStream) -> bool:
-    """Whether another request can follow soon."""
+    """Return whether the stream finishes soon enough for the connection to be reused."""
     with suppress(ConnectionError, TimeoutError):
         async with asyncio.timeout(DRAIN_TIMEOUT):
             await stream.finish()

@@ -1,4 +1,4 @@
-"""A request of this node to another one's Engine API, with an answer that comes line by line."""
+"""Sends a POST request to another node's Engine API and streams the response line by line."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ from worker.tunnel.stream import TunnelStream
 async def post_to_node(
     pool: TunnelPool, place: NodeLocation, path: str, body: msgspec.Struct
 ) -> AsyncGenerator[bytes, None]:
-    """Raises what the node answers, NotServed and Unavailable."""
+    """POST `body` as JSON and yield the response lines. Raises the node's error, TunnelNotServed or Unavailable."""
     data = msgspec.json.encode(body)
     lines = [
-        f"POST {path} HTTP/1.0",  # whose answers end with the connection, and are in one piece
+        f"POST {path} HTTP/1.0",  # the response is not chunked and ends with the connection
         "Host: node",
         "Content-Type: application/json",
         f"Content-Length: {len(data)}",
@@ -41,7 +41,7 @@ async def post_to_node(
 
 
 async def _read_response_head(stream: TunnelStream) -> tuple[int, bytes]:
-    """The answer's status, and what came behind its head."""
+    """Read the response headers. Return the status and the body bytes received so far."""
     data = b""
     while b"\r\n\r\n" not in data:
         if not (piece := await stream.read()):

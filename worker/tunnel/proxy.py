@@ -1,6 +1,6 @@
-"""A task's container is asked for on a manager's node, by a name that no container here has: the request is handed on to where it is.
+"""Forwards requests for containers that do not exist on this manager node to the node that has them.
 
-What only its own node does is refused with a sentence that names the node.
+Requests for endpoints that cannot be tunneled fail with an error that names that node.
 """
 
 from __future__ import annotations
@@ -30,10 +30,12 @@ from worker.tunnel.listing import find_standalone_container
 from worker.tunnel.pool import TunnelNotServed, TunnelPool
 from worker.tunnel.stream import CHUNK_SIZE, TunnelStream, abort_on_disconnect, relay_streams
 
-ManagerQuery = Callable[..., Awaitable[Any]]  # the manager's JSON at a path, or a default where there is none here
-MAX_CACHED_EXECS = 10_000  # that are remembered, the newest ones
-EXEC_CACHE_TTL, CONTAINER_CACHE_TTL = 60.0, 1.0  # seconds for which a manager is not asked again where one is
+# returns the manager's JSON for a path, or a default if this node has no manager
+ManagerQuery = Callable[..., Awaitable[Any]]
+MAX_CACHED_EXECS = 10_000  # the oldest are evicted
+EXEC_CACHE_TTL, CONTAINER_CACHE_TTL = 60.0, 1.0  # seconds
 _EXEC_ID_PATTERN = re.compile(rb'"Id":\s*"([0-9a-f]+)"')
+# hop-by-hop headers, and credentials meant for this node only
 _STRIPPED_HEADERS = {
     "connection",
     "content-length",
@@ -43,13 +45,13 @@ _STRIPPED_HEADERS = {
     "authorization",
     "cookie",
     caller.CALLER_HEADER.lower(),
-}  # headers of the client's connection, or between him and this node alone
+}
 _INSPECT_ENDPOINT, _EXEC_ENDPOINT = "GET /containers/{id}/json", "POST /containers/{id}/exec"
-_UNKNOWN_ENDPOINT_BODY = b'"page not found"'  # what a node says of an endpoint that it does not have
+_UNKNOWN_ENDPOINT_BODY = b'"page not found"'  # a node's response for an endpoint that it does not have
 
 
 class _CachedLocation(NamedTuple):
-    """What a manager has told `asker`, good `until` a moment on the clock."""
+    """Caches a container's location for the caller `asker`, until the monotonic time `until`."""
 
     place: ContainerLocation
     asker: caller.Caller
@@ -65,16 +67,15 @@ def _cache_entry(place: ContainerLocation, seconds: float) -> _CachedLocation:
 
 
 class TunnelProxy:
-    """`answer` is the middleware."""
+    """Forwards container and exec requests to other nodes. Install `middleware` in the Engine API."""
 
     def __init__(self, ask: ManagerQuery, membership: Membership, pool: TunnelPool) -> None:
         self._query_manager = ask
         self._membership = membership
         self._pool = pool
-        self._exec_locations: OrderedDict[str, _CachedLocation] = OrderedDict()  # by their ids
-        self._last_inspected: dict[
-            str, _CachedLocation
-        ] = {}  # the last container: clients look at one before they use it
+        self._exec_locations: OrderedDict[str, _CachedLocation] = OrderedDict()  # by exec ID
+        # only the latest; clients inspect a container before using it
+        self._last_inspected: dict[str, _CachedLocation] = {}
 
     @web.middleware
     async def middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -93,7 +94,7 @@ class TunnelProxy:
                 where = f"it is on node {place.host}"
             check_container_entry(endpoint, place)
             if endpoint == _INSPECT_ENDPOINT and place.task_id and place.task_id.startswith(name):
-                # `docker inspect` shows the task, which it asks for next.
+                # `docker inspect` tries the task next and should show that instead.
                 raise NotFound(f"{error.message}: {where}: use that name", *error.objects) from None
             if not has_route_flag(endpoint, TUNNEL):
                 hint = "use that name" if place.node_id == self._membership.node_id else "ask there"
@@ -120,13 +121,17 @@ class TunnelProxy:
         return await find_standalone_container(self._pool, places, name) if places else None
 
     async def _inspect_redacted(self, request: web.Request, place: ContainerLocation) -> web.Response:
-        """As an answer of this node, of which the role view sees a part."""
+        """Return the inspect document as a local response, so that it is redacted for the view role."""
         return json_response(await self._pool.get(place, _rewrite_target(request, _INSPECT_ENDPOINT, place)))
 
     async def _forward(
         self, request: web.Request, endpoint: str, place: ContainerLocation, sentence: str
     ) -> web.StreamResponse:
-        """Raises NotFound where the node cannot be asked, with the `sentence` that says where the container is."""
+        """Relay the request and its response.
+
+        Raises NotFound or Unavailable if the node cannot serve it. The error starts with `sentence`, which says where the
+        container is.
+        """
         client: HijackedConnection | None = None
         try:
             async with self._pool.connect(place) as stream, abort_on_disconnect(request.get_extra_info("socket")):
@@ -151,7 +156,7 @@ class TunnelProxy:
         return client
 
     def _cache_exec_location(self, answer: bytes, place: ContainerLocation) -> None:
-        """It names the new exec."""
+        """Cache the location of the new exec named in an exec create response."""
         if made := _EXEC_ID_PATTERN.search(answer):
             self._exec_locations[made[1].decode()] = _cache_entry(place, EXEC_CACHE_TTL)
             if len(self._exec_locations) > MAX_CACHED_EXECS:
@@ -159,9 +164,9 @@ class TunnelProxy:
 
 
 async def _read_response_start(stream: TunnelStream, endpoint: str, host: str) -> tuple[bytes, bool]:
-    """The answer's beginning, and whether it is all of it. Raises NotServed."""
+    """Return the start of the response and whether it is complete. Raises TunnelNotServed."""
     if has_route_flag(endpoint, DUPLEX):
-        return b"", False  # the client may send before it hears anything
+        return b"", False  # the client may send before it receives anything
     answer = await stream.read()
     is_missing = answer.startswith(b"HTTP/1.1 404")
     if not (is_missing or endpoint == _EXEC_ENDPOINT):
@@ -174,7 +179,7 @@ async def _read_response_start(stream: TunnelStream, endpoint: str, host: str) -
 
 
 class _HijackedClient:
-    """Who asked, from when the answer's head comes."""
+    """Adapts the client's hijacked connection to ClientStream."""
 
     def __init__(self, client: HijackedConnection, *, two_ways: bool) -> None:
         self._client = client
@@ -194,10 +199,10 @@ class _HijackedClient:
         self._response_started = True
 
     async def write_eof(self) -> None:
-        """The connection is closed once the handler has returned."""
+        """Do nothing: the connection is closed when the handler returns."""
 
     async def wait_disconnected(self) -> None:
-        await asyncio.Event().wait()  # the socket is watched for that
+        await asyncio.Event().wait()  # abort_on_disconnect() already watches the socket
 
 
 def _rewrite_target(request: web.Request, endpoint: str, place: ContainerLocation) -> str:
@@ -208,7 +213,7 @@ def _rewrite_target(request: web.Request, endpoint: str, place: ContainerLocatio
 
 
 def _build_request_head(request: web.Request, endpoint: str, place: ContainerLocation) -> bytes:
-    """The client's own, but for the container's name, what is said of the connection, and what proves who asks."""
+    """Return the client's request line and headers, with the container name, connection headers and credentials replaced."""
     upgrade = "upgrade" in request.headers.get("Connection", "").lower()
     lines = [
         f"{request.method} {_rewrite_target(request, endpoint, place)} HTTP/1.1".encode(),
@@ -222,7 +227,10 @@ def _build_request_head(request: web.Request, endpoint: str, place: ContainerLoc
 
 
 async def _send_request(request: web.Request, head: bytes, stream: TunnelStream) -> None:
-    """The head has still to say how long the body is. A server that takes no more of it has answered: the client is read to its end."""
+    """Send `head`, the body's framing header and the body.
+
+    If the server stops accepting an upload, it has already responded, so the rest of the client's body is read and discarded.
+    """
     if request.method != "PUT":
         data = await request.read()
         await stream.send(head + b"Content-Length: %d\r\n\r\n" % len(data) + data)

@@ -1,6 +1,6 @@
-"""What managers' nodes reach of this node's Engine API: the endpoints that common/rights.py marks, for containers of tasks.
+"""Serves the part of this node's Engine API that manager nodes may use: the endpoints marked in common/rights.py.
 
-Its owner may let them reach all containers.
+Only task containers are accessible, unless the daemon runs with `--managers-reach all`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ LIST_ENDPOINT = "GET /containers/json"
 
 
 class TunnelServer:
-    """`serve` answers a manager's node on the peer port; `connect` is for this node's own requests."""
+    """Serves tunneled requests. `serve` handles manager nodes on the peer port, and `connect` this node's own requests."""
 
     def __init__(self, runner: web.AppRunner) -> None:
         self._runner = runner
@@ -69,7 +69,7 @@ class TunnelServer:
 async def run_tunnel_server(
     engine: Engine, routes: Iterable[web.RouteDef], audit: AuditLog | None
 ) -> AsyncIterator[TunnelServer]:
-    """`routes` are all of the Engine API."""
+    """Run a tunnel server for the duration of the block. `routes` is the whole Engine API, which is filtered here."""
 
     @web.middleware
     async def restrict_to_tasks(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -106,7 +106,7 @@ async def _adopt_caller(request: web.Request, handler: Handler) -> web.StreamRes
 
 
 def _check_task_container(engine: Engine, request: web.Request, name: str) -> None:
-    """Raises Forbidden, NotFound."""
+    """Raise Forbidden unless the container or exec belongs to a task, or NotFound if it does not exist."""
     resource = request.match_info.route.resource
     of_exec = resource is not None and "/exec/{id}" in resource.canonical
     container = engine.execs.get(name).container if of_exec else engine.containers.get(name)

@@ -1,7 +1,7 @@
-"""One HTTP connection that goes on over another node: its bytes both ways, with an end of each direction of its own.
+"""Relays one HTTP connection between nodes, in both directions and with half-close.
 
-Clients of attach and exec end their input and still read output. TLS cannot say that, so between nodes a web socket carries the
-bytes, and an empty message is the end of one direction.
+Attach and exec clients close their input and keep reading output. TLS cannot express that, so a WebSocket carries the bytes, and
+an empty message marks EOF in one direction.
 """
 
 from __future__ import annotations
@@ -18,26 +18,26 @@ from common.watched import is_peer_unresponsive
 from worker.api.attachment import watch_hangup
 
 CHUNK_SIZE = 64 << 10  # bytes
-LIVENESS_POLL_INTERVAL = 2.0  # seconds between looks whether the other host still answers
+LIVENESS_POLL_INTERVAL = 2.0  # seconds between checks that the other host still responds
 
 
 class TunnelStream(Protocol):
     async def read(self) -> bytes:
-        """b"" at the end of what the other side sends. Raises ConnectionError where it is gone."""
+        """Return the next bytes, or b"" at EOF. Raises ConnectionError if the peer has disconnected."""
 
     async def send(self, data: bytes) -> None: ...
 
     async def write_eof(self) -> None:
-        """Nothing more is sent."""
+        """Close the sending direction."""
 
 
 class ClientStream(TunnelStream, Protocol):
     async def wait_disconnected(self) -> None:
-        """Raises ConnectionError once it reads no more either, after it has ended what it sends."""
+        """After the client's EOF, wait until it disconnects entirely, then raise ConnectionError."""
 
 
 class LocalStream:
-    """A connection to this node's own Engine API."""
+    """Wraps a connection to this node's own Engine API."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
@@ -58,10 +58,10 @@ class LocalStream:
 
 
 class WebSocketStream:
-    """A web socket between two nodes, on either side."""
+    """Wraps either end of a WebSocket between two nodes."""
 
     def __init__(self, carrier: web.WebSocketResponse | ClientWebSocketResponse, first: bytes = b"") -> None:
-        """For one connection, of which `first` was read already."""
+        """Start one relayed connection. `first` holds its bytes that have already been read."""
         self._websocket = carrier
         self._buffered = first
         self._eof_received = self._eof_sent = False
@@ -88,7 +88,7 @@ class WebSocketStream:
             await self.read()
 
     async def finish(self) -> None:
-        """Return once both have said all, so that another connection can begin. Raises ConnectionResetError."""
+        """Wait until both sides have sent EOF, so that the WebSocket can be reused. Raises ConnectionResetError."""
         if not self._eof_sent:
             await self.write_eof()
         while not self._eof_received:
@@ -96,7 +96,7 @@ class WebSocketStream:
 
 
 async def relay_streams(client: ClientStream, server: TunnelStream) -> None:
-    """Bytes both ways until the server has sent all. Raises ConnectionError where either is gone before."""
+    """Copy bytes in both directions until the server's EOF. Raises ConnectionError if either side disconnects first."""
     lost: ConnectionError | None = None
     try:
         async with asyncio.TaskGroup() as group:
@@ -106,12 +106,12 @@ async def relay_streams(client: ClientStream, server: TunnelStream) -> None:
             sending.cancel()
     except* ConnectionError as errors:
         lost = ConnectionResetError(str(errors.exceptions[0]))
-    if lost is not None:  # what is raised above is a group again
+    if lost is not None:  # raised here, because except* would wrap it in a group again
         raise lost
 
 
 async def _forward_input(client: ClientStream, server: TunnelStream) -> None:
-    """What the client sends, for as long as it is there: a server that takes no more may still have something to say."""
+    """Forward the client's data until it disconnects. Write errors are ignored, since the server may still have a response to send."""
     while data := await client.read():
         with suppress(ConnectionError):
             await server.send(data)
@@ -122,7 +122,7 @@ async def _forward_input(client: ClientStream, server: TunnelStream) -> None:
 
 @asynccontextmanager
 async def abort_on_disconnect(connection: socket.socket | None) -> AsyncIterator[None]:
-    """Leave the block by ConnectionResetError when the other end is closed for good or its host is gone, whatever is waited for."""
+    """Abort the block with ConnectionResetError if the peer closes the connection fully or its host becomes unreachable."""
     if connection is None or connection.fileno() < 0:
         raise ConnectionResetError("the connection is closed")
     loop = asyncio.get_running_loop()

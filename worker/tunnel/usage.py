@@ -1,6 +1,6 @@
-"""What each task and each node uses: counted by every node when it is asked, put together by the one that a dashboard talks to.
+"""Streams the resource usage of all tasks and nodes. Each node samples on request, and the node serving the dashboard aggregates.
 
-Nothing is counted while nobody looks, and it is counted once, however many do.
+Nothing is sampled while no client is subscribed, and all subscribers share the same samples.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from worker.tunnel.pool import TunnelPool
 
 NODE_USAGE_PATH = "/shoal/v1/usage"
 CLUSTER_USAGE_PATH = "/shoal/v1/cluster/usage"
-SAMPLE_INTERVAL = 4.0  # seconds, in which connections to other nodes stay open
-_INITIAL_SAMPLE_INTERVAL = 1.0  # seconds between the first two looks: rates need two
+SAMPLE_INTERVAL = 4.0  # seconds; short enough to keep pooled connections open
+_INITIAL_SAMPLE_INTERVAL = 1.0  # seconds between the first two samples, since rates need two
 
 T = TypeVar("T")
-NodeSamples = Mapping[str, UsageSample]  # by the nodes' ids
+NodeSamples = Mapping[str, UsageSample]  # by node ID
 
 
 def routes(engine: Engine) -> list[web.RouteDef]:
@@ -50,7 +50,7 @@ class ClusterUsage:
         self._sample_lock = asyncio.Lock()
         self._previous: NodeSamples = {}
         self._current: NodeSamples = {}
-        self._next_sample_at = 0.0  # when the next look is
+        self._next_sample_at = 0.0  # monotonic time
 
     def routes(self) -> list[web.RouteDef]:
         return [web.get(CLUSTER_USAGE_PATH, self._stream_usage)]
@@ -70,7 +70,7 @@ class ClusterUsage:
             await asyncio.sleep(self._next_sample_at - time.monotonic())
 
     async def _refresh_samples(self) -> None:
-        """Whoever comes first looks for all; nobody did for a while where the next look is long due."""
+        """Sample all nodes on behalf of all subscribers. A previous sample that is long overdue is discarded."""
         before = self._current if time.monotonic() < self._next_sample_at + SAMPLE_INTERVAL else {}
         found = await self._sample_all_nodes()
         self._previous, self._current = before, found
@@ -80,14 +80,16 @@ class ClusterUsage:
         places = msgspec.json.decode(await self._manager.call("GET", LOCATE_PATH), type=list[NodeLocation])
         found = {}
         for place, told in await self._pool.get_all(places, NODE_USAGE_PATH, SAMPLE_INTERVAL / 2):
-            with suppress(msgspec.ValidationError):  # a node that does not answer, or is of another release
+            with suppress(msgspec.ValidationError):  # the node did not respond, or runs another release
                 found[place.node_id] = msgspec.convert(told, UsageSample)
         return found
 
 
 class UsageScopeFilter:
-    """For one stream: of the role deploy it has the tasks and services of its stacks alone. The manager is asked when there are others
-    than before."""
+    """Limits one stream to the caller's own stacks if the caller has the deploy role.
+
+    The manager is queried again only when new tasks or services appear.
+    """
 
     def __init__(self, ask: Callable[..., Awaitable[Any]]) -> None:
         self._query_manager = ask
@@ -105,7 +107,7 @@ class UsageScopeFilter:
         }
 
     async def _get_visible(self, path: str, there: set[str]) -> set[str]:
-        """By ids and names."""
+        """Return the IDs and names at `path` that the caller can see, querying the manager if `there` has new entries."""
         if not there <= self._checked_keys.get(path, set()):
             found = await self._query_manager(path, [])
             self._visible_keys[path] = {name for one in found for name in (one["ID"], one.get("Spec", {}).get("Name"))}
@@ -118,8 +120,11 @@ def _select_keys(counted: Mapping[str, T], own: Collection[str]) -> dict[str, T]
 
 
 def encode_usage_line(before: NodeSamples, now: NodeSamples) -> bytes:
-    """Processors in use, bytes of memory, and bytes each second: of what was there at both looks. `disks`: bytes that are used and free.
-    `web`: what services answered at their web addresses."""
+    """Encode one JSON line of usage for the nodes and tasks present in both samples.
+
+    Values are CPUs in use, bytes of memory, and network and disk bytes per second. `disks` has used and free bytes, and `web` has
+    HTTP response rates by service.
+    """
     nodes, tasks = {}, {}
     web: defaultdict[str, list[HttpStats]] = defaultdict(list)
     disks = {id: present.disk for id, present in now.items() if present.disk}
@@ -141,7 +146,7 @@ def encode_usage_line(before: NodeSamples, now: NodeSamples) -> bytes:
 
 
 def _usage_rates(before: UsageCounters, now: UsageCounters, seconds: float) -> tuple[float, int, int, int]:
-    """A container that was started again counts from 0."""
+    """Return (CPUs, memory bytes, network bytes/s, disk bytes/s). Rates are clamped at 0, because a restart resets the counters."""
     return (
         round(max(now.cpu - before.cpu, 0) / seconds / 1e9, 3),
         now.memory,

@@ -1,4 +1,4 @@
-"""Backups of any volume of the cluster: the node that has it does the work, with a target that this one knows."""
+"""Routes backup operations for any volume in the cluster to the node that has it, along with the backup target's credentials."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ R = TypeVar("R", bound=BackupRequestBase)
 
 
 class BackupRouter:
-    """For this node's users. Without a manager here, everything is done by this node."""
+    """Runs backup operations for this node's users on the appropriate node. Without a local manager, everything runs on this node."""
 
     def __init__(
         self,
@@ -55,7 +55,7 @@ class BackupRouter:
         return self._dispatch(asked, "backup", self._local.back_up, asked.volume, strict=True)
 
     async def restore(self, asked: RestoreRequest) -> ProgressMessages:
-        """The volume's home is where it was restored, if that was lost."""
+        """Restore a volume and report it to the manager. If the volume's primary was lost, the restoring node becomes the primary."""
         name = asked.to or asked.volume
         place, asked = await self._choose_node(asked, asked.volume, restored=name)
         async with aclosing(
@@ -95,7 +95,7 @@ class BackupRouter:
     async def _choose_node(
         self, asked: R, volume: str, *, strict: bool = False, restored: str = ""
     ) -> tuple[NodeLocation | None, R]:
-        """The node that does it, None for this one, and the request with the target's account. Raises NotFound, Conflict."""
+        """Return the node to run on (None for this one) and the request with the target's credentials. Raises NotFound, Conflict."""
         if asked.on:
             self._manager.require_local_manager()
         elif not self._manager.has_local_manager:
@@ -116,7 +116,7 @@ class BackupRouter:
         return site.place, asked if asked.account else self._attach_credentials(asked, site.place)
 
     def _attach_credentials(self, asked: R, place: NodeLocation) -> R:
-        """What this node alone knows of the target."""
+        """Attach the credentials of a target that only this node knows."""
         target = self._targets.find(asked.target)
         if not (asked.key or target.key):
             raise InvalidArgument(
@@ -127,7 +127,7 @@ class BackupRouter:
 
 
 class PeerBackupHandler(LocalBackupExecutor):
-    """What managers' nodes may have done here: with volumes of services, unless this node's owner lets them reach all."""
+    """Runs backup operations for manager nodes. Only service volumes can be backed up, unless `--managers-reach all` is set."""
 
     def __init__(self, backups: BackupOperations, engine: Engine) -> None:
         super().__init__(backups)
@@ -157,7 +157,7 @@ class PeerBackupHandler(LocalBackupExecutor):
 
 
 def _require_credentials(asked: R) -> R:
-    """This node's own targets are for its own users."""
+    """Reject a request without credentials, because this node's own targets are reserved for its own users."""
     if asked.account is None:
         raise Forbidden("a target's account is missing: it comes from the node that was asked")
     return asked

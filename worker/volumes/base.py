@@ -1,4 +1,4 @@
-"""The volumes' boundary: named places for data that outlive containers."""
+"""Defines the interface between the engine and the volume driver."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ import msgspec
 
 from common.errors import NotFound
 
-ANONYMOUS_LABEL = "com.docker.volume.anonymous"  # the label by which Docker's clients know an anonymous volume
+ANONYMOUS_LABEL = "com.docker.volume.anonymous"  # label by which Docker clients recognize anonymous volumes
 FIRST_CREATED = "shoal.first-created"  # label of a moved, promoted or restored volume: when its original was created
 
 
 class VolumeInfo(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
-    """As GET /volumes shows it."""
+    """Describes a volume in the format of GET /volumes."""
 
     name: str
     driver: str = "local"
@@ -43,7 +43,7 @@ def labels_for_replica(volume: VolumeInfo) -> dict[str, str]:
 
 
 def check_driver(name: str) -> None:
-    """Raises NotFound in Docker's words."""
+    """Raise NotFound, with Docker's message, unless the driver is `local`."""
     if name.lower() not in ("", "local"):
         raise NotFound(
             f'error looking up volume plugin {name}: plugin "{name}" not found; use the driver local', ("plugin", name)
@@ -59,29 +59,29 @@ class Volumes(Protocol):
         options: Mapping[str, str] | None = None,
         labels: Mapping[str, str] | None = None,
     ) -> VolumeInfo:
-        """Idempotent for the same driver and options, Conflict for others. An empty name: anonymous."""
+        """Create a volume, or an anonymous one if `name` is empty. Idempotent, but raises Conflict if the options differ."""
 
     def get(self, name: str) -> VolumeInfo: ...
 
     def list(self) -> Sequence[VolumeInfo]:
-        """By name. The same object as before where nothing has changed since."""
+        """Return the volumes sorted by name. The same object is returned until a volume is added or removed."""
 
     async def acquire(self, name: str, container_id: str) -> Path:
-        """Mount it where its options ask for that, remember its user; return the folder to bind."""
+        """Register the container as a user, mount the volume if its options require it, and return the directory to bind."""
 
     async def deactivate(self, name: str, container_id: str) -> None:
-        """Its user runs no more, and may run again. Unmounts it where nobody else needs it mounted. Idempotent."""
+        """Record that the container has stopped but may run again. Unmount the volume if no other user needs it. Idempotent."""
 
     async def release(self, name: str, container_id: str) -> None:
-        """The same, and it has that user no more."""
+        """Deactivate the volume for the container, and remove the container from its users."""
 
     def users(self, name: str) -> Sequence[str]: ...
 
     async def remove(self, name: str, *, force: bool = False) -> None:
-        """Conflict where a container uses it."""
+        """Delete a volume. Raises Conflict if a container uses it."""
 
     async def populate(self, name: str, source: Path, subpath: str = "") -> None:
-        """Copy an image's folder into a volume that is still empty (what `volume-nocopy` switches off)."""
+        """Copy an image's directory into the volume if it is empty. The `volume-nocopy` option disables this."""
 
     async def recover(self, users: Mapping[str, Sequence[str]], running: Collection[str]) -> None:
-        """After a daemon's restart: users by volume name, and which of them run; mounts nobody runs with are undone."""
+        """Restore each volume's users after a daemon restart, and unmount the volumes that no `running` container uses."""

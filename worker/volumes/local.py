@@ -1,11 +1,13 @@
-"""The local volume driver: folders below <root>/volumes, or what their options mount there while a container uses them.
+"""Implements the `local` volume driver.
 
-    volumes/<name>/volume.json   what was asked for
-    volumes/<name>/home.json     of which of the volume's homes its data is, where the cluster gave it one
+A volume is a directory under <root>/volumes, or a file system mounted there while in use.
+
+    volumes/<name>/volume.json   the volume's definition
+    volumes/<name>/home.json     the epoch of its data, if the cluster placed it
     volumes/<name>/_data/        the data, or the mount point
-    volumes/.copies/             copies of other nodes' volumes: worker/copies owns them
+    volumes/.copies/             replicas of other nodes' volumes, owned by worker/copies
 
-Users are kept in memory only: after a restart the engine says who they are (`recover`).
+Users are tracked in memory only. After a restart, the engine restores them with `recover`.
 """
 
 from __future__ import annotations
@@ -41,15 +43,15 @@ class LocalVolumes:
         self._directory = settings.root / "volumes"
         self._events = events
         self._volumes: dict[str, VolumeInfo] = {}
-        self._list_cache: Sequence[VolumeInfo] | None = None  # until one comes or goes
+        self._list_cache: Sequence[VolumeInfo] | None = None  # reset when a volume is added or removed
         self._epoch_records: dict[str, EpochRecord] = {}
         self._users: dict[str, set[str]] = {}
-        self._active_users: dict[str, set[str]] = {}  # those who need it mounted
+        self._active_users: dict[str, set[str]] = {}  # users that need the volume mounted
         self._mounted: set[str] = set()
-        self._locks = KeyedLocks()  # of making, mounting and removing each volume
+        self._locks = KeyedLocks()  # serialize creation, mounting and removal per volume
 
     async def start_up(self) -> None:
-        """Find the volumes and what of them is mounted; remove what a crash left half made or half removed."""
+        """Load the volumes and their mount state, and clean up any that a crash left partly created or removed."""
         self._directory.mkdir(parents=True, exist_ok=True, mode=0o711)
         for folder in [*self._directory.iterdir()]:
             if folder == self.replicas_dir:
@@ -60,7 +62,7 @@ class LocalVolumes:
                 continue
             found = msgspec.json.decode(record.read_bytes(), type=VolumeInfo)
             if found.name != folder.name:
-                folder = folder.rename(self._directory / found.name)  # it was being set aside
+                folder = folder.rename(self._directory / found.name)  # finish an interrupted set_aside
             self._volumes[folder.name] = msgspec.structs.replace(found, status=found.status or msgspec.UNSET)
             if note := read_epoch_record(folder):
                 self._epoch_records[folder.name] = note
@@ -71,7 +73,7 @@ class LocalVolumes:
         return self._directory / ".copies"
 
     async def close(self) -> None:
-        """Volumes stay mounted for the containers that run on."""
+        """Do nothing: volumes stay mounted for the containers that keep running."""
 
     async def create(
         self,
@@ -102,8 +104,10 @@ class LocalVolumes:
     async def restore_into(
         self, name: str, *, set_aside: bool = False, labels: Mapping[str, str] | None = None
     ) -> AsyncIterator[Path]:
-        """A folder for the content of a new volume, which is there once the block has ended well. Raises Conflict where there is one, and
-        it is not to be set aside, or is in use."""
+        """Yield a directory to fill, which becomes a new volume if the block succeeds.
+
+        Raises Conflict if the name is taken and the existing volume is either in use or not to be set aside.
+        """
         _check_name(name)
         self._require_idle(name) if set_aside else self._require_name_free(name)
         aside = self._directory / f".new-{hex_id()[:12]}"
@@ -118,21 +122,21 @@ class LocalVolumes:
         finally:
             await remove_tree(aside)
 
-    # -- homes
+    # -- epochs, promotion and demotion
 
     number_of: Callable[[str], int] = staticmethod(lambda name: 0)
     """The number of the home that a new volume of this name is in; 0 where it has none here."""
 
     def epoch_records(self) -> Mapping[str, EpochRecord]:
-        """By volume, of those that have one."""
+        """Return the epoch records by volume name, for the volumes that have one."""
         return self._epoch_records
 
     def epochs(self) -> Mapping[str, int]:
-        """Of which of its homes each volume's data is."""
+        """Return the epoch of each volume's data, excluding volumes that were set aside."""
         return {name: note.number for name, note in self._epoch_records.items() if not note.former}
 
     def record_epoch(self, name: str, number: int, given: VolumeHandover | None = None) -> None:
-        """The volume's data is that of its home with this number."""
+        """Record that the volume's data belongs to epoch `number`."""
         note = EpochRecord(number=number, given=given)
         if self._epoch_records.get(name) != note:
             self._write_epoch_record(name, note)
@@ -143,7 +147,7 @@ class LocalVolumes:
         self._epoch_records[name] = note
 
     async def create_from_replica(self, name: str, content: Path, labels: Mapping[str, str]) -> None:
-        """The folder `content`, which lies in one of its own below `copies`, becomes the volume's data in one step. Raises Conflict."""
+        """Atomically create a volume from `content`, a replica's data directory under `replicas_dir`. Raises Conflict."""
         async with self._locks[name]:
             self._require_name_free(name)
             aside = content.with_name(TRANSITION_DIR)
@@ -153,8 +157,7 @@ class LocalVolumes:
             await self._create(name, {}, dict(labels), aside)
 
     async def move_out(self, name: str, place: Path) -> None:
-        """The volume's whole folder is at `place` then, in one step, and there is no volume of this name. Raises Conflict where a container
-        runs with it."""
+        """Atomically move the volume's whole directory to `place`, which removes the volume. Raises Conflict if it is in use."""
         async with self._locks[name]:
             self.get(name)
             self._require_idle(name)
@@ -166,8 +169,7 @@ class LocalVolumes:
         self._publish_event("destroy", name)
 
     async def set_aside(self, name: str, number: int) -> str:
-        """Give the volume another name, as its data is that of a home before the one with this number. Raises Conflict where a container
-        runs with it."""
+        """Rename a volume whose data predates epoch `number`, and return the new name. Raises Conflict if it is in use."""
         async with self._locks[name]:
             info = self.get(name)
             self._require_idle(name)
@@ -274,7 +276,7 @@ class LocalVolumes:
 
     @asynccontextmanager
     async def lock_volume(self, name: str) -> AsyncIterator[None]:
-        """Whoever begins or ends to use it waits while the block runs."""
+        """Prevent containers from acquiring or releasing the volume while the block runs."""
         async with self._locks[name]:
             yield
 
@@ -303,12 +305,15 @@ class LocalVolumes:
         await remove_tree(folder)
 
     async def populate(self, name: str, source: Path, subpath: str = "") -> None:
-        """`source` has no link in it: the caller resolved it inside the image's root. A folder of the host's keeps owner and mode."""
+        """The caller must have resolved all symlinks in `source` inside the image.
+
+        A bind-mounted host directory keeps its owner and mode.
+        """
         options = self.get(name).options or {}
         hosts_own = {"bind", "rbind"} & set(options.get("o", "").split(","))
         with _open_subdirectory(self._data_dir(name), subpath) as target:
             if target is not None and not await asyncio.to_thread(os.listdir, target):
-                # By the descriptor: a container that uses the volume may put a link in the folder's place.
+                # Use the descriptor, because a container could replace the directory with a symlink.
                 folder = f"/proc/{os.getpid()}/fd/{target}"
                 await run_job("copy", path=str(source), folder=folder, whole=not hosts_own)
 
@@ -321,7 +326,7 @@ class LocalVolumes:
             await self._unmount(name)
 
     async def disk_usage(self) -> Sequence[dict[str, Any]]:
-        """As GET /system/df shows volumes: sizes in bytes, -1 for what is mounted from elsewhere."""
+        """Return the volumes in the format of GET /system/df. Sizes are in bytes, or -1 for volumes that mount another file system."""
         return [msgspec.to_builtins(await self._with_usage(info)) for info in self.list()]
 
     async def _with_usage(self, info: VolumeInfo) -> VolumeInfo:
@@ -345,7 +350,7 @@ def _sync_filesystem(folder: Path) -> None:
 
 
 def _remove_user(users: dict[str, set[str]], name: str, container_id: str) -> bool:
-    """False where it is none of them."""
+    """Remove the container from the volume's set. Return False if it was not in it."""
     found = users.get(name, set())
     if container_id not in found:
         return False
@@ -357,7 +362,7 @@ def _remove_user(users: dict[str, set[str]], name: str, container_id: str) -> bo
 
 @contextmanager
 def _open_subdirectory(folder: Path, subpath: str) -> Iterator[int | None]:
-    """The folder inside another one, links resolved there; None where there is none."""
+    """Yield a descriptor of `subpath`, with symlinks confined to `folder`, or None if it cannot be opened."""
     top = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     inside = None
     try:

@@ -1,4 +1,4 @@
-"""What lies beside a volume's data: from which of the volume's homes in the cluster it is."""
+"""Defines the record, stored next to a volume's data, of the epoch to which that data belongs."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from pathlib import Path
 import msgspec
 
 EPOCH_FILE = "home.json"
-TRANSITION_DIR = "volume"  # a volume's folder beside a copy, while one becomes the other
+TRANSITION_DIR = "volume"  # a volume's directory next to its replica, during promotion or demotion
 
 
 class VolumeHandover(msgspec.Struct, frozen=True):
-    """Node `to` has all that the volume had at this moment, and is to be its home with this number."""
+    """Records that node `to` received all data as of time `at`, and is to become the primary of epoch `number`."""
 
     to: str
     number: int
@@ -20,7 +20,11 @@ class VolumeHandover(msgspec.Struct, frozen=True):
 
 
 class EpochRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """`former`: the name of the volume whose data this was, before it was set aside. `given`: until somebody uses the volume again."""
+    """Holds the epoch (`number`) of a volume's data.
+
+    `former` is the original name of a volume that was set aside. `given` records a completed handover until the volume is used
+    again.
+    """
 
     number: int
     former: str = ""

@@ -1,4 +1,4 @@
-"""The options of the local driver: what a volume mounts when it is used (type, device, o), checked at its creation."""
+"""Validates the local driver's mount options (type, device and o), and mounts the volumes that have them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _FS_TYPE_PATTERN = re.compile(r"[a-z0-9][a-z0-9_.-]*")
 
 
 def validate_volume_options(options: Mapping[str, str]) -> dict[str, str]:
-    """The options as they are kept. Raises InvalidArgument with Docker's sentences; what is not known is refused."""
+    """Return a validated copy of the options. Raises InvalidArgument, with Docker's messages, for unknown or incomplete ones."""
     if "size" in options:
         raise Unsupported(
             "the volume option 'size' needs project quotas, which are not supported: use type=tmpfs with o=size=…"
@@ -37,7 +37,7 @@ def validate_volume_options(options: Mapping[str, str]) -> dict[str, str]:
 
 
 def mount_arguments(options: Mapping[str, str]) -> tuple[str, str]:
-    """Device and options in mount(8)'s words. It wants NFS's server before the path, where Docker has it in `addr=`."""
+    """Return the device and options for mount(8), which expects the NFS server in the device instead of in Docker's `addr=`."""
     device, words = options["device"], [word for word in options.get("o", "").split(",") if word]
     if options["type"] in ("nfs", "nfs4") and device.startswith(":"):
         server = next((word.removeprefix("addr=") for word in words if word.startswith("addr=")), "")
@@ -48,7 +48,7 @@ def mount_arguments(options: Mapping[str, str]) -> tuple[str, str]:
 
 @contextmanager
 def _mount_command(options: Mapping[str, str], target: Path) -> Iterator[list[str]]:
-    """mount(8). All users may read its arguments, so a password comes to it by a table in memory, as /etc/fstab is one."""
+    """Yield the mount(8) command. A password is passed in an in-memory fstab, because all users can read process arguments."""
     device, words = mount_arguments(options)
     if not _PASSWORD_PATTERN.search(words):
         yield ["mount", "-t", options["type"], *(["-o", words] if words else []), "--", device, str(target)]
@@ -64,12 +64,12 @@ def _mount_command(options: Mapping[str, str], target: Path) -> Iterator[list[st
 
 
 def _escape_fstab_field(word: str) -> str:
-    """As fstab(5) has it: what would end a word is written in octal."""
+    """Escape the characters that would end an fstab(5) field, in octal."""
     return re.sub(r"[\s\\#]", lambda found: f"\\{ord(found[0]):03o}", word)
 
 
 async def mount_volume(options: Mapping[str, str], target: Path) -> None:
-    """Mount what the options say at `target`; mount(8) knows every file system's own words. Raises ShoalError with its reason."""
+    """Mount the volume at `target` with mount(8), which understands every file system's options. Raises ShoalError on failure."""
     with _mount_command(options, target) as command:
         process = await asyncio.create_subprocess_exec(*command, stdin=DEVNULL, stdout=DEVNULL, stderr=PIPE)
         _, complaint = await process.communicate()

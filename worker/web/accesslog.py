@@ -1,8 +1,8 @@
-"""The log of requests to web addresses: HAProxy tells of each one once it is answered, and a file has it as a line of JSON.
+"""Writes the proxy's access log, with one JSON line per completed request.
 
-HAProxy tells it by a named pipe, where lines wait while the daemon restarts. If the pipe is full, it drops them: no request waits for its
-line. Neither headers nor queries are told, because they may be secret. What clients chose comes in Base64, so that nothing in it ends a
-field or a line.
+HAProxy logs to a named pipe, which buffers lines while the daemon restarts. If the pipe is full, lines are dropped and requests
+are not delayed. Headers and query strings are not logged, because they may contain secrets. Client-controlled fields are
+Base64-encoded in the pipe, so they cannot inject fields or lines.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ from worker.logdrivers.file import FileLogDriver
 from worker.logdrivers.queue import LogQueue
 from worker.web.sites import Site
 
-MAX_LOG_SIZE = 10 << 20  # bytes of the file, and of the one before it
-CLIENT_CLOSED_STATUS = 499  # the status where the client went away before there was an answer
-LOG_FD_VARIABLE = "LOG"  # the variable with the pipe's descriptor
-_PIPE_SIZE = 1 << 20  # bytes in the pipe: the kernel's limit where nobody changed it
+MAX_LOG_SIZE = 10 << 20  # bytes, for both the current and the rotated file
+CLIENT_CLOSED_STATUS = 499  # the client disconnected before the response
+LOG_FD_VARIABLE = "LOG"  # environment variable with the pipe's descriptor
+_PIPE_SIZE = 1 << 20  # bytes; the kernel's default limit
 _READ_SIZE = 1 << 16  # bytes
-_NAMES_TIMEOUT = 10.0  # seconds until lines are written without the names of services and tasks
-_MAX_REMOVED_NAMES = 1000  # tasks and services that are gone, but may still answer a last request
-_MAX_LINE_LENGTH = 4000  # bytes; up to 4096 come in one piece, whoever else writes
-_CLIENT_FIELDS = {  # by clients; what is kept of it fits in a line
+_NAMES_TIMEOUT = 10.0  # seconds before logging without service and task names
+_MAX_REMOVED_NAMES = 1000  # removed tasks and services that may still finish a request
+_MAX_LINE_LENGTH = 4000  # bytes; pipe writes of up to 4096 are atomic
+_CLIENT_FIELDS = {  # truncated to fit in one line
     "method": "method,bytes(0,30)",
     "host": "var(txn.host),bytes(0,255)",
     "path": "path,field(1,#),bytes(0,2000)",
@@ -41,7 +41,7 @@ _PROXY_FIELDS = ("%[date(0,ms)]", "%ci", "%ST", "%B", "%Ta", "%b", "%s", "%si")
 
 
 def log_directives() -> Iterator[str]:
-    """For the frontend, once it is known who asks."""
+    """Yield the frontend's logging directives. They must follow the rules that determine the client address."""
     chosen = (f"%[var(txn.told_{name})]" for name in _CLIENT_FIELDS)
     yield f'  log "fd@${{{LOG_FD_VARIABLE}}}" len {_MAX_LINE_LENGTH} format raw local0'
     yield f"  log-format '{' '.join((*_PROXY_FIELDS, *chosen))}'"
@@ -51,7 +51,11 @@ def log_directives() -> Iterator[str]:
 
 
 class LogNames(msgspec.Struct, frozen=True):
-    """What the names in HAProxy's lines stand for: `services` by their ids, `sites` (those of one service alone) and `tasks` by address."""
+    """Translates identifiers in HAProxy's log lines.
+
+    `services` maps service IDs to names, `sites` maps single-service backends to service IDs, and `tasks` maps IP addresses to
+    task IDs.
+    """
 
     services: Mapping[str, str] = {}
     sites: Mapping[str, str] = {}
@@ -75,7 +79,7 @@ def _merge_keeping_removed(before: Mapping[str, str], now: Mapping[str, str]) ->
 
 
 def format_entry(told: bytes, known: LogNames) -> bytes:
-    """As JSON, for what HAProxy tells by `rules`; b"" for anything else, such as a connection without a request."""
+    """Convert an HAProxy log line to JSON. Return b"" for any other line, such as a connection without a request."""
     fields = told.decode(errors="replace").split(" ")
     if len(fields) != len(_PROXY_FIELDS) + len(_CLIENT_FIELDS) or not fields[0].isdecimal():
         return b""
@@ -102,7 +106,7 @@ def _decode_field(field: str) -> str:
 
 
 class AccessLog:
-    """In `file`; `pipe` is the path of the named pipe."""
+    """Copies log lines from the named pipe `pipe` to `file`."""
 
     def __init__(self, file: Path, pipe: Path) -> None:
         self._queue = LogQueue(str(file), FileLogDriver(file, MAX_LOG_SIZE))
@@ -116,7 +120,7 @@ class AccessLog:
         self._names_received.set()
 
     async def run(self) -> None:
-        """Write what is told, for ever. After a restart it waits until the names are known, but not for managers that are away."""
+        """Write log lines forever. At startup, wait for the service names, but time out in case the managers are unreachable."""
         await wait_event(_NAMES_TIMEOUT, self._names_received)
         loop = asyncio.get_running_loop()
         with self.open_pipe() as pipe:
@@ -128,13 +132,13 @@ class AccessLog:
 
     @contextmanager
     def open_pipe(self) -> Iterator[int]:
-        """For both directions: so it has an end to write to and one to read from as long as HAProxy lives."""
+        """Open the pipe for reading and writing, so that it has both ends for as long as HAProxy holds the descriptor."""
         self._pipe.parent.mkdir(parents=True, exist_ok=True)
         with suppress(FileExistsError):
             os.mkfifo(self._pipe, 0o600)
         descriptor = os.open(self._pipe, os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
-            with suppress(OSError):  # it is smaller then
+            with suppress(OSError):  # keep the default size
                 fcntl.fcntl(descriptor, fcntl.F_SETPIPE_SZ, _PIPE_SIZE)
             yield descriptor
         finally:

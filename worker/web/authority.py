@@ -1,7 +1,7 @@
-"""Certificates for names that no authority of the internet knows: those that end in `localhost` or `internal`.
+"""Issues certificates for names that public CAs do not sign: those ending in `localhost` or `internal`.
 
-This node has an authority of its own for them, made when it is first needed. Who trusts it trusts it for such names alone: its
-certificate says so (RFC 5280, 4.2.1.10).
+Each node has its own CA, created on first use. Name constraints (RFC 5280, 4.2.1.10) limit it to these names, so trusting it does
+not affect any other domain.
 """
 
 from __future__ import annotations
@@ -33,10 +33,11 @@ from worker.node import host
 
 _CA_FILE = "authority.pem"
 _CA_LIFETIME = timedelta(days=3650)
+# for leaf certificates
 _LEAF_LIFETIME, _RENEW_BEFORE = (
     timedelta(days=397),
     timedelta(days=30),
-)  # of a name's certificate, and when it is made anew
+)
 
 
 class Issuer(NamedTuple):
@@ -45,22 +46,22 @@ class Issuer(NamedTuple):
 
 
 class LocalCA:
-    """`folder` is on disk, for root alone."""
+    """Implements the node's local CA. `folder` is a persistent directory that only root can read."""
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / _CA_FILE
 
     @property
     def certificate(self) -> str:
-        """PEM. Raises OSError where the disk takes none."""
+        """Return the CA certificate as PEM. Raises OSError if the CA cannot be saved."""
         return certificate_to_pem(self._issuer.certificate)
 
     def issue(self, name: str) -> bytes:
-        """PEM: a certificate for the name, and its key."""
+        """Issue a certificate for the name and return it with its key, as PEM."""
         return _create_leaf(name, self._issuer)
 
     def is_current(self, pem: bytes) -> bool:
-        """Whether it is of this authority, and good for a while."""
+        """Return whether this CA issued the certificate and it is not yet due for renewal."""
         found = load_certificate(pem.decode())
         return (
             is_issued_by(found, self._issuer.certificate)
@@ -77,7 +78,7 @@ class LocalCA:
 
 
 def make_placeholder_certificate(name: str) -> bytes:
-    """Signed by nobody: for a name whose certificate is on its way."""
+    """Create a self-signed certificate to use until the real one is issued."""
     return _create_leaf(name, None)
 
 
@@ -91,7 +92,7 @@ def _validity_period(length: timedelta) -> tuple[datetime, datetime]:
 
 
 def _create_root() -> bytes:
-    """Its name is its own, so that browsers keep several apart."""
+    """Create the CA certificate and key. The subject is unique, so that browsers can distinguish several such CAs."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = _subject_name(f"Shoal on {host.hostname()} {os.urandom(3).hex()}"[-64:])
     only = x509.NameConstraints([x509.DNSName(name) for name in PRIVATE_TLDS], None)

@@ -1,6 +1,6 @@
-"""What one web address wants, as a backend of HAProxy's configuration. Pure.
+"""Renders one route's settings as an HAProxy backend. It performs no I/O.
 
-The order is that in which a request meets it: who may not come is refused before anything is asked of others.
+Rules appear in the order in which they apply to a request, so access control rejects a client before any other service is called.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from worker.web.slots import FREE_SLOT, ServerSlot
 
 PAGES_DIR, LOGIN_SOCKET = "pages", "login.sock"
 _DISABLED_SERVER = "0.0.0.0:1 disabled"
-_MAX_ARGUMENTS_PER_LINE = 30  # arguments; HAProxy takes 64
+_MAX_ARGUMENTS_PER_LINE = 30  # HAProxy allows 64 words per line
 _COMPRESSIBLE_TYPES = (
     "text/html text/plain text/css text/xml text/javascript application/javascript application/json application/xml "
     "application/manifest+json application/wasm image/svg+xml"
@@ -42,7 +42,7 @@ def render_http_backend(plan: ProxyPlan, site: Site, servers: Mapping[tuple[str,
 
 
 def render_passthrough_backend(plan: ProxyPlan, site: Site, servers: Mapping[tuple[str, str], ServerSlot]) -> str:
-    """Bytes as they come."""
+    """Render a TCP backend for TLS passthrough."""
     return "\n".join(
         (
             f"backend {site.name}",
@@ -97,12 +97,12 @@ def _access_rules(plan: ProxyPlan, address: WebRoute) -> Iterator[str]:
 
 
 def _basic_auth_rules(plan: ProxyPlan, address: WebRoute) -> Iterator[str]:
-    """A password that was right is not computed again for a while."""
+    """Yield the basic auth rules. Valid credentials are cached in a stick table, so that the hash is not recomputed on each request."""
     id, known = userlist_id(address), plan.userlists
     if not id:
         return
     if id not in known:
-        yield "  http-request deny deny_status 503"  # nobody comes in while it is not known who may
+        yield "  http-request deny deny_status 503"  # fail closed until the user list is available
         return
     name = words.sanitize_name(id)
     good = f"{{ sc1_get_gpt0 gt 0 }} || {{ http_auth({name}) }}"
@@ -114,12 +114,15 @@ def _basic_auth_rules(plan: ProxyPlan, address: WebRoute) -> Iterator[str]:
 
 
 def has_lua_only_hashes(accounts: bytes) -> bool:
-    """Whether there are hashes that crypt(3) does not know."""
+    """Return whether the user list has password hashes that crypt(3) does not support."""
     return b":$apr1$" in accounts or b":{SHA}" in accounts
 
 
 def _forward_auth_target(plan: ProxyPlan, url: str) -> tuple[str, str]:
-    """The URL with the way to it, where this is an address of our own: names need not lead here from here."""
+    """Return the forward-auth URL and the socket to reach it through, or "-" to connect normally.
+
+    A host that this proxy serves is reached through an internal socket, because its name may not resolve to this node.
+    """
     parts = urlsplit(url)
     if any(parts.hostname == site.address.host for site in plan.http_sites):
         return urlunsplit(parts._replace(scheme="http")), f"unix@/{LOGIN_SOCKET}"
@@ -127,7 +130,10 @@ def _forward_auth_target(plan: ProxyPlan, url: str) -> tuple[str, str]:
 
 
 def _scale_from_zero_rules(site: Site) -> Iterator[str]:
-    """For the task that the request brings. A process that another one has followed hears of none any more: its clients ask again."""
+    """Yield rules that hold a request until the service has scaled up from zero.
+
+    A replaced process receives no more task updates, so it redirects its waiting clients to retry.
+    """
     if site.wakes and not site.address.redirect:
         none = f"{{ nbsrv({site.name}) eq 0 }}"
         yield f"  http-request lua.wait {site.name} if {none}"
@@ -153,7 +159,7 @@ def _header_rules(rule: str, headers: Mapping[str, str]) -> Iterator[str]:
 
 
 def _response_rules(plan: ProxyPlan, address: WebRoute) -> Iterator[str]:
-    """The address's own pages stand for its tasks' as well."""
+    """Yield the rules for error pages and response headers. Custom error pages also replace the tasks' own error responses."""
     for status, id in address.errors.items():
         if id in plan.settings.pages:
             page = f'status {status} content-type "text/html; charset=utf-8" file {PAGES_DIR}/{words.sanitize_name(id)}'
@@ -163,7 +169,7 @@ def _response_rules(plan: ProxyPlan, address: WebRoute) -> Iterator[str]:
 
 
 def _transport_rules(address: WebRoute) -> Iterator[str]:
-    """Only what may be asked twice is asked twice; streams last."""
+    """Yield the retry, timeout, compression and sticky session rules. Only safe methods are retried, and streams get a long timeout."""
     yield "  http-request disable-l7-retry unless { method GET HEAD OPTIONS }"
     if address.timeout:
         yield f"  timeout server {max(1, address.timeout // 1_000_000)}ms"
@@ -182,7 +188,7 @@ def _transport_rules(address: WebRoute) -> Iterator[str]:
 def add_server_commands(
     sites: Iterable[Site], before: Container[tuple[str, str]], after: Iterable[tuple[str, str]]
 ) -> Iterator[str]:
-    """Commands of HAProxy's runtime API for servers that were not there `before`. HAProxy refuses them where the backend is new, too."""
+    """Yield runtime API commands that add the servers missing from `before`. HAProxy rejects them if the backend does not exist yet."""
     pools = {(site.name, pool.service): pool for site in sites for pool in site.pools}
     for site, name in after:
         if (site, name) not in before:

@@ -1,4 +1,4 @@
-"""Which certificate the proxy shows for each name."""
+"""Selects the certificate that the proxy presents for each hostname."""
 
 from __future__ import annotations
 
@@ -22,8 +22,11 @@ log = structlog.get_logger()
 def select_certificates(
     names: Mapping[str, WebRoute], needs: ProxyInputs, there: Mapping[str, bytes], authority: LocalCA
 ) -> dict[str, bytes]:
-    """PEM with its key for each of the names. `there`: what they have now. It stays until something better is known: after a restart,
-    managers may be silent for a while."""
+    """Return the PEM chain and key for each hostname.
+
+    `there` holds the current certificates. Each is kept until a better one is available, because managers may be unreachable
+    after a restart.
+    """
     known = {name: one for one in needs.certificates.values() for name in one.names}
     found = {}
     for name, address in names.items():
@@ -48,7 +51,7 @@ def _fallback_certificate(name: str, there: bytes, authority: LocalCA) -> bytes:
 
 @lru_cache(maxsize=4096)
 def normalize_pem(pem: str) -> bytes:
-    """The same chain and key, with nothing else and no empty line between; b"" where they are none, do not fit or are too weak."""
+    """Return only the chain and key, without blank lines. Return b"" if they are invalid, mismatched or too weak."""
     try:
         chain, key = load_chain_and_key(pem)
     except InvalidArgument:
@@ -58,7 +61,10 @@ def normalize_pem(pem: str) -> bytes:
 
 
 def _is_accepted_by_openssl(pem: bytes) -> bool:
-    """Whether OpenSSL shows it to clients. HAProxy takes no address at all where it refuses one certificate, as for a short key."""
+    """Return whether OpenSSL accepts the certificate.
+
+    One bad certificate, such as a short key, makes HAProxy reject the whole configuration.
+    """
     with open(os.memfd_create("certificate"), "wb") as file:
         file.write(pem)
         file.flush()

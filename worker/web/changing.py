@@ -1,4 +1,4 @@
-"""New addresses and certificates for an HAProxy that runs: what differs in its files, told by its runtime API."""
+"""Applies route and certificate changes to a running HAProxy through its runtime API."""
 
 from __future__ import annotations
 
@@ -12,9 +12,11 @@ MapFiles = Mapping[str, bytes]
 
 
 async def apply_hot_update(processes: HAProxyProcesses, tables: MapFiles, new: Mapping[str, bytes]) -> None:
-    """`tables` as configuration.py has them, `new` certificates by name. Raises Unavailable where HAProxy does not take all of it.
+    """Apply the map files `tables` and the `new` certificates, keyed by hostname.
 
-    An address comes after its certificate, and goes before it.
+    Raises Unavailable if HAProxy rejects any change.
+
+    A certificate is added before its route and removed after it.
     """
     runtime = processes.runtime_api(processes.pid)
     before = {name: processes.read_file(name) for name in tables}
@@ -32,7 +34,7 @@ async def apply_hot_update(processes: HAProxyProcesses, tables: MapFiles, new: M
 
 
 def map_update_commands(before: MapFiles, after: MapFiles) -> Iterator[str]:
-    """Commands. New lines come before old ones go: there is no moment without either."""
+    """Yield the commands that update the maps. Additions come before deletions, so that a lookup always finds an entry."""
     maps = {
         name: (parse_map(before[name]), parse_map(after[name]))
         for name in after
@@ -47,10 +49,10 @@ def map_update_commands(before: MapFiles, after: MapFiles) -> Iterator[str]:
 
 
 def parse_map(data: bytes) -> dict[str, str]:
-    """Keys with their values."""
+    """Parse a map file into its keys and values."""
     return {key: value for key, _, value in (line.partition(" ") for line in data.decode().splitlines())}
 
 
 def _escape_key(key: str) -> str:
-    """A semicolon would begin another command."""
+    """Escape semicolons, which would start a new command."""
     return key.replace(";", r"\;")

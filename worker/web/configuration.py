@@ -1,9 +1,8 @@
-"""HAProxy's configuration as text, with the files that it names. Pure: the same plan makes the same text.
+"""Renders HAProxy's configuration and the files that it references. The same plan always produces the same output.
 
-Requests go by one frontend, which finds the address that a request is for; what the address wants is in its backend (backends.py). Where
-services speak TLS themselves, a frontend before it looks at the name alone.
-
-Descriptors and limits come by environment variables, so that the text does not depend on the daemon's run.
+One HTTP frontend matches each request to a route, whose settings are in its backend (worker/web/backends.py). If any route uses
+TLS passthrough, a TCP frontend ahead of it dispatches on SNI. Descriptors and limits are passed in environment variables, so the
+text does not change when the daemon restarts.
 """
 
 from __future__ import annotations
@@ -33,15 +32,15 @@ from worker.web.slots import ServerSlot
 from worker.web.spares import DEFAULT_SITE, has_default_settings
 
 CONFIG_FILE, CHROOT_DIR = "haproxy.cfg", "jail"
-_TLS_SOCKET, _CLEARTEXT_SOCKET = "inner.sock", "clear.sock"  # to the frontend, with TLS and without
-# Sockets by which HAProxy asks itself, or the process that follows it: in JAIL, by their variables.
+_TLS_SOCKET, _CLEARTEXT_SOCKET = "inner.sock", "clear.sock"  # frontend sockets with and without TLS
+# Sockets in CHROOT_DIR through which HAProxy connects to itself or to its successor, keyed by environment variable.
 INTERNAL_SOCKETS = {"INNER": _TLS_SOCKET, "CLEAR": _CLEARTEXT_SOCKET, "LOGIN": LOGIN_SOCKET}
 ROUTES_MAP, ACME_HOSTS_MAP = "routes", "proved"
 PASSTHROUGH_MAP, TRUSTED_PROXIES_FILE, BACKENDS_FILE, RAW_ERRORS_FILE = "through", "trusted", "backends", "refused"
 CERTIFICATES_DIR, LUA_SCRIPT, _USERLISTS_DIR = "certificates", "shoal.lua", "accounts"
 CRT_LIST_FILE = f"{CERTIFICATES_DIR}/list"
-_PATH_END = "/?"  # no path has it: it begins the query
-_MIN_BUFFER_SIZE, _BUFFER_HEADROOM = 16384, 4096  # bytes of a buffer, and what it has to hold beside a page
+_PATH_END = "/?"  # cannot occur in a path, because "?" starts the query
+_MIN_BUFFER_SIZE, _BUFFER_HEADROOM = 16384, 4096  # bytes; headroom is needed on top of an error page
 _MAX_BUFFER_SIZE = 1 << 20
 _TLS_BIND_OPTIONS = f" ssl strict-sni alpn h2,http/1.1 crt-list {CRT_LIST_FILE}"
 _FORWARDED_HEADERS = {
@@ -63,7 +62,7 @@ _CIPHERS = ":".join(
 
 
 def render_files(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot]) -> dict[str, bytes]:
-    """By their names in the folder where HAProxy starts."""
+    """Return all configuration files, keyed by their path relative to HAProxy's working directory."""
     return {
         CONFIG_FILE: _render_config(plan, servers, (*plan.sites, *plan.spare)),
         **_static_files(plan),
@@ -72,7 +71,7 @@ def render_files(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot])
 
 
 def config_fingerprint(plan: ProxyPlan) -> bytes:
-    """A first line for CONFIG, which differs where HAProxy cannot change to the plan while it runs."""
+    """Return the first line for CONFIG_FILE: a hash of everything in the plan that requires a reload to change."""
     own = [site for site in plan.sites if site.wakes or not has_default_settings(site.address)]
     sticky = {site.name: plan.servers.get(site.name, []) for site in own if site.address.sticky}
     made = _static_files(plan) | {CONFIG_FILE: _render_config(replace(plan, servers=sticky), {}, (*own, DEFAULT_SITE))}
@@ -83,18 +82,18 @@ def config_fingerprint(plan: ProxyPlan) -> bytes:
 
 
 def read_fingerprint(config: bytes) -> bytes:
-    """That of a configuration that HAProxy lives by."""
+    """Return the fingerprint line of a running configuration."""
     return config[: config.find(b"\n") + 1]
 
 
 def render_maps(plan: ProxyPlan) -> dict[str, bytes]:
-    """The files whose lines HAProxy takes anew while it runs (changing.py): a key and its value. BACKENDS is for the next daemon."""
+    """Return the key-value files that worker/web/changing.py can update at run time. BACKENDS_FILE is read only by the next daemon."""
     hosts = tls_hostnames(plan.sites)
     made = {
         ROUTES_MAP: _join_lines(f"{at} {to}" for at, to in _route_map(plan).items()),
         CRT_LIST_FILE: _join_lines(f"{certificate_path(host)} {host}" for host in hosts),
     }
-    if plan.settings.thumbprint:  # HAProxy knows no table that nothing asks
+    if plan.settings.thumbprint:  # HAProxy loads a map only if a rule references it
         made[ACME_HOSTS_MAP] = _join_lines(
             f"{host} yes" for host in acme_hostnames(site.address for site in plan.sites)
         )
@@ -103,14 +102,14 @@ def render_maps(plan: ProxyPlan) -> dict[str, bytes]:
 
 
 def certificate_path(host: str) -> str:
-    """The file with the certificate and the key for this name."""
+    """Return the path of the file with the hostname's certificate and key."""
     return f"{CERTIFICATES_DIR}/{words.sanitize_name(host)}.pem"
 
 
 def drop_rejected_raw_lines(plan: ProxyPlan, config: bytes, refusal: str) -> tuple[ProxyPlan, str]:
-    """The plan without the raw lines for which HAProxy refuses `config`, and whose address has them; "" where they are not to blame.
+    """Remove the raw lines that made HAProxy reject `config`, and return the new plan and the affected route.
 
-    It names the line, or the backend.
+    HAProxy's error names either the line or the backend. The route is "" if raw lines are not the cause.
     """
     line = re.search(rf"{CONFIG_FILE}:(\d+)\]", refusal)
     above = config.decode().splitlines()[: int(line[1])] if line else []
@@ -124,7 +123,7 @@ def drop_rejected_raw_lines(plan: ProxyPlan, config: bytes, refusal: str) -> tup
 
 
 def strip_error_location(refusal: str) -> str:
-    """HAProxy's word without the place in a file that nobody wrote."""
+    """Strip the location from an HAProxy error, since it refers to a generated file."""
     return re.sub(r"^.*\[[^]]*\] *: *", "", refusal)
 
 
@@ -143,7 +142,7 @@ def _needs_lua(plan: ProxyPlan) -> bool:
 
 
 def _lua_files(plan: ProxyPlan) -> dict[str, bytes]:
-    """The script, with the accounts whose hashes it knows."""
+    """Return the Lua script and the user lists whose hashes it has to verify."""
     known = {words.sanitize_name(id): data for id, data in plan.userlists.items() if has_lua_only_hashes(data)}
     listed = {
         f"{_USERLISTS_DIR}/list": _join_lines(known).encode(),
@@ -153,7 +152,7 @@ def _lua_files(plan: ProxyPlan) -> dict[str, bytes]:
 
 
 def _route_map(plan: ProxyPlan) -> dict[str, str]:
-    """Backends, or the URL of another host, by the beginning of what is looked up: HOST, path and _END."""
+    """Map each prefix of the lookup key (host + path + `_PATH_END`) to a backend name or a redirect URL."""
     return {f"{host}/": to for host, to in _redirect_hosts(plan).items()} | {
         _route_key(site): site.name for site in plan.http_sites
     }
@@ -173,11 +172,11 @@ def _valid_cidrs(texts: Iterable[str]) -> Iterator[str]:
         try:
             yield str(ip_network(text, strict=False))
         except ValueError:
-            continue  # of a later release
+            continue  # may be syntax from a newer release
 
 
 def _redirect_hosts(plan: ProxyPlan) -> dict[str, str]:
-    """Hosts whose every request is led to another one: their further names, and HTTP of those that speak TLS themselves."""
+    """Return the hosts that always redirect: alias hostnames, and plain HTTP requests for TLS passthrough hosts."""
     found = {site.address.host: f"https://{site.address.host}" for site in plan.passthrough_sites}
     for site in plan.sites:
         scheme = "http" if site.address.tls == "off" else "https"
@@ -243,14 +242,14 @@ _DEFAULTS = """defaults
 
 
 def _bind_line(variable: str, count: int, *inside: str, options: str = "") -> Iterator[str]:
-    """One line for all: each has its own copies of all certificates."""
+    """Yield a single bind line for all sockets, because each line loads its own copy of every certificate."""
     if variables := [*(f"{variable}{number}" for number in range(count)), *inside]:
         places = ",".join(f"fd@${{{name}}}" for name in variables)
         yield f'  bind "{places}"{options}'
 
 
 def _sni_frontend(plan: ProxyPlan) -> str:
-    """Connections with TLS, before anybody has read them."""
+    """Render the TCP frontend that dispatches TLS connections by SNI before they are decrypted."""
     return "\n".join(
         (
             "frontend names",
@@ -277,7 +276,7 @@ def _proxy_protocol_rules(plan: ProxyPlan) -> Iterator[str]:
 
 
 def _http_frontend(plan: ProxyPlan, *, inner: bool) -> str:
-    """What comes by a socket of INSIDE has no address, and begins with its client's."""
+    """Render the main frontend. Connections on internal sockets have no source address and start with a PROXY protocol header."""
     return "\n".join(
         (
             "frontend web",
@@ -297,15 +296,21 @@ def _http_frontend(plan: ProxyPlan, *, inner: bool) -> str:
 
 
 def _handoff_rules() -> Iterator[str]:
-    """A process that was replaced takes one more request by each connection that a client has kept. It has closed its runtime API, so
-    what it knows of tasks may be wrong by then: the request goes, as it came, to the process that serves."""
+    """Yield rules that make a replaced process forward requests unchanged to its successor.
+
+    A replaced process accepts one more request on each keep-alive connection. Its runtime API is closed, so its task list may be
+    stale.
+    """
     yield "  http-request set-var(txn.late) bool(1) if { stopping }"
     yield "  http-request allow if { var(txn.late) -m found }"
     yield "  use_backend .successor if { var(txn.late) -m found }"
 
 
 def _successor_backend() -> str:
-    """With TLS and HTTP/2 where the client has them. Times and the log are the other process's matter."""
+    """Render the backend that reaches the successor, matching the client's TLS and HTTP version.
+
+    The successor handles timeouts and logging.
+    """
     clear = f"unix@/{_CLEARTEXT_SOCKET} send-proxy-v2 weight 0"
     secure = f"unix@/{_TLS_SOCKET} send-proxy-v2 weight 0 ssl verify none no-ssl-reuse sni ssl_fc_sni"
     return "\n".join(
@@ -326,7 +331,7 @@ def _successor_backend() -> str:
 
 
 def _forward_auth_frontend() -> str:
-    """What this proxy asks itself."""
+    """Render the frontend for the forward-auth requests that the proxy sends to itself."""
     return "\n".join(
         (
             "frontend own",
@@ -339,7 +344,10 @@ def _forward_auth_frontend() -> str:
 
 
 def _client_identity_rules(plan: ProxyPlan) -> Iterator[str]:
-    """The client as it is, by the word of those who are trusted alone. Up to four of them may stand in a row."""
+    """Yield rules that determine the client's IP and scheme.
+
+    X-Forwarded-* headers count only from trusted proxies, for up to four hops.
+    """
     yield "  http-request set-var(txn.scheme) ssl_fc,iif(https,http)"
     forged = "  http-request del-header X-Forwarded- -m beg"
     if not plan.settings.trusted:
@@ -357,7 +365,9 @@ def _client_identity_rules(plan: ProxyPlan) -> Iterator[str]:
 
 
 def _challenge_rules(plan: ProxyPlan) -> Iterator[str]:
-    """The cluster's authority asks any node for the second one (RFC 8555, 8.3), and `shoal doctor` for the first."""
+    """Yield rules that serve the cluster marker for `shoal doctor` and ACME HTTP-01 challenges (RFC 8555, 8.3), which can reach
+    any node.
+    """
     if plan.settings.mark:
         said = words.quote_word(plan.settings.mark)
         yield f"  http-request return status 200 content-type text/plain string {said} if {{ path {CLUSTER_PROBE_PATH} }}"
@@ -370,17 +380,17 @@ def _challenge_rules(plan: ProxyPlan) -> Iterator[str]:
 
 
 def _localhost_rules() -> Iterator[str]:
-    """Few requests need the expression: it comes last."""
+    """Yield rules that restrict `localhost` names to loopback clients. The regex comes last, so that few requests evaluate it."""
     yield "  acl near src 127.0.0.0/8 ::1"
     local = "{ var(txn.host) -m end localhost } !near { var(txn.host) -m reg (^|[.])localhost$ }"
     yield f"  {_not_found_rule('This address is for its own machine alone.')} if {local}"
 
 
 def _routing_rules() -> Iterator[str]:
-    """The address is found by the path as servers understand it; tasks get it as it came."""
+    """Yield rules that match a route on the normalized path. The task still receives the original path."""
     odd, way = "if { var(txn.asked) -m found }", f"concat(,txn.path,{_PATH_END}),map_beg({ROUTES_MAP})"
     yield "  http-request set-var(txn.asked) pathq if { path -m reg '[%#]|//|/[.]' }"
-    yield "  http-request normalize-uri percent-decode-unreserved"  # HAProxy 2.6 leaves it out where it has a condition
+    yield "  http-request normalize-uri percent-decode-unreserved"  # HAProxy 2.6 skips this rule if it has a condition
     for step in _URI_NORMALIZERS:
         yield f"  http-request normalize-uri {step} {odd}"
     yield "  http-request set-var(txn.path) path"
@@ -392,7 +402,7 @@ def _routing_rules() -> Iterator[str]:
 
 
 def _default_backend() -> str:
-    """For requests to no backend: `use_backend` passes over names that it does not know."""
+    """Render the default backend, which redirects or returns 404. `use_backend` falls through to it for unknown backend names."""
     return "\n".join(
         (
             "backend .elsewhere",

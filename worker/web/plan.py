@@ -1,4 +1,4 @@
-"""All that the proxy's configuration follows from, beside the tasks, which change without a new one."""
+"""Defines the inputs of the proxy's configuration. Tasks are excluded, because they change without a reload."""
 
 from __future__ import annotations
 
@@ -14,17 +14,24 @@ from worker.web.sites import Site
 
 
 class ProxyInputs(msgspec.Struct, frozen=True, kw_only=True):
-    """What managers say for web addresses beside the addresses. `certificates` by the id of the secret that has one, or by the cluster's
-    own ids."""
+    """Holds the proxy settings and certificates sent by the managers.
+
+    `certificates` is keyed by secret ID, or by certificate ID for those that the cluster obtained.
+    """
 
     settings: WebSettings = WebSettings()
     certificates: dict[str, Certificate] = {}
 
 
 class ProxyPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
-    """`servers`: their names by site, as slots.py has them. `spare`: backends for addresses to come. `sources`: this host's own addresses
-    towards tasks. `plain`, `secure`: how many sockets there are for HTTP and for TLS. `logged`: whether each request is told
-    (accesslog.py)."""
+    """Holds everything needed to render the configuration.
+
+    * `servers` lists the server slot names of each site (worker/web/slots.py).
+    * `spare` holds the backends reserved for future routes.
+    * `sources` are this host's source addresses for connections to tasks.
+    * `plain` and `secure` are the numbers of HTTP and TLS listening sockets.
+    * `logged` enables the access log.
+    """
 
     sites: tuple[Site, ...]
     servers: dict[str, list[str]] = {}
@@ -41,7 +48,7 @@ class ProxyPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def userlists(self) -> dict[str, bytes]:
-        """Lines NAME:HASH by the id of their list: those of secrets, and those that addresses have themselves."""
+        """Return the NAME:HASH lines of each user list by ID, combining users from secrets with those defined inline in routes."""
         known, own = self.settings.accounts, [site.address for site in self.sites if site.address.users]
         complete = (address for address in own if not address.accounts or address.accounts in known)
         return known | {
@@ -55,14 +62,14 @@ class ProxyPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
 
 def userlist_id(address: WebRoute) -> str:
-    """The id of the list of those who may come in; "" where all may."""
+    """Return the ID of the route's basic auth user list, or "" if it requires no authentication."""
     if not address.users:
         return address.accounts
     return hashlib.sha256("\n".join((address.accounts, *address.users)).encode()).hexdigest()[:16]
 
 
 def tls_hostnames(sites: tuple[Site, ...]) -> dict[str, WebRoute]:
-    """The hosts that speak TLS here, each with the address that says how."""
+    """Return the hostnames for which the proxy terminates TLS, each with the route that selects its certificate."""
     found: dict[str, WebRoute] = {}
     for site in sites:
         if site.address.tls in ("", "both"):
@@ -73,6 +80,6 @@ def tls_hostnames(sites: tuple[Site, ...]) -> dict[str, WebRoute]:
 
 
 def is_localhost_only(sites: tuple[Site, ...]) -> bool:
-    """Whether nobody but this machine asks for any of them."""
+    """Return whether every hostname is `localhost` or one of its subdomains."""
     hosts = {host for site in sites for host in (site.address.host, *site.address.also)}
     return all(host == "localhost" or host.endswith(".localhost") for host in hosts)

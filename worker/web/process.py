@@ -1,7 +1,7 @@
-"""HAProxy as a process: its folder in memory, its start, and the way from one process to the next.
+"""Manages HAProxy processes: their tmpfs directory, startup, and the handover from one process to the next.
 
-It runs in a session of its own, so that what ends the daemon does not end it. It reads its files as root, and then has no rights, nor any
-folder but an empty one.
+HAProxy runs in its own session, so it survives the daemon. It reads its files as root, then drops privileges and chroots into an
+otherwise empty directory.
 """
 
 from __future__ import annotations
@@ -26,19 +26,21 @@ from worker.web.configuration import CHROOT_DIR, CONFIG_FILE, INTERNAL_SOCKETS
 from worker.web.runtime import RESPONSE_TIMEOUT, HAProxyClient
 
 PROGRAM = "haproxy"
-START_TIMEOUT = 120.0  # seconds until it serves: a thousand certificates take their time
+START_TIMEOUT = 120.0  # seconds; loading a thousand certificates is slow
 _POLL_INTERVAL = 0.005
 _PENDING_SOCKET = "next.sock"
 _OUTPUT_BUFFER_SIZE = 1 << 20  # bytes
 _NOBODY_UID = 65534
-_BASE_DRAINING_LIMIT = 8  # processes that may go on for their connections' sake, and one more for each of these bytes of memory: each takes 10 MB
+_BASE_DRAINING_LIMIT = 8  # the limit is at least this, or one per 128 MiB of RAM; each takes 10 MB
 _MEMORY_PER_DRAINING_PROCESS = 128 << 20
-_MAX_CONNECTIONS, _SPARE_DESCRIPTORS = 20_000, 400  # connections at once, and descriptors beside theirs
+_MAX_CONNECTIONS, _SPARE_DESCRIPTORS = 20_000, 400  # spare descriptors are not used for connections
 
 
 class HAProxyProcesses:
-    """The one that serves, and `former` ones that still have connections. `ended` is called when the one that serves is gone, unless that
-    was wanted. Each has its number as the name of its socket for the runtime API."""
+    """Tracks the active HAProxy process (`pid`) and the `draining` ones that still have connections.
+
+    `ended` is called if the active process exits unexpectedly. Each process's runtime API socket is named after its PID.
+    """
 
     def __init__(self, folder: Path, ended: Callable[[], None]) -> None:
         self._directory = folder
@@ -48,25 +50,25 @@ class HAProxyProcesses:
         self.draining: list[int] = []
 
     async def adopt(self) -> None:
-        """Those that are there from before."""
+        """Adopt the processes that a previous daemon started."""
         if self.running_pids:
             return
         for path in sorted(self._directory.glob("[0-9]*.sock"), key=lambda path: path.stat().st_ctime):
             try:
                 process = await HAProxyClient(path).get_pid()
-            except Unavailable:  # a former one has closed its socket
+            except Unavailable:  # a draining process has closed its socket
                 if not self._is_our_haproxy(process := int(path.stem)):
                     path.unlink()
                     continue
                 self.draining.append(process)
-                _send_signal(process, signal.SIGUSR1)  # or it only took too long
+                _send_signal(process, signal.SIGUSR1)  # in case it was only slow to respond
             else:
-                self.stop()  # the one before, where the daemon was killed between the two
+                self.stop()  # the daemon may have been killed during a handover
                 self.pid = process
             self._watch_exit(process)
 
     def _is_our_haproxy(self, process: int) -> bool:
-        """Its number may be another program's by now."""
+        """Return whether the PID is still an HAProxy in this chroot and has not been reused."""
         try:
             return (self._directory / CHROOT_DIR).samefile(f"/proc/{process}/root")
         except OSError:
@@ -78,7 +80,7 @@ class HAProxyProcesses:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the program was replaced since the process began."""
+        """Return whether the HAProxy binary was replaced after the active process started."""
         try:
             return os.readlink(f"/proc/{self.pid}/exe").endswith(" (deleted)")
         except OSError:
@@ -88,13 +90,13 @@ class HAProxyProcesses:
         return HAProxyClient(self._directory / f"{process}.sock")
 
     def read_file(self, name: str) -> bytes:
-        """One of its files; b"" where there is none."""
+        """Return a file from HAProxy's directory, or b"" if it does not exist."""
         with suppress(OSError):
             return (self._directory / name).read_bytes()
         return b""
 
     def write_files(self, files: Mapping[str, bytes]) -> None:
-        """In memory, for root alone."""
+        """Write files to HAProxy's directory, a tmpfs that only root can read."""
         ensure_private_dir(self._directory)
         if not os.path.ismount(self._directory):
             mount("tmpfs", str(self._directory), "tmpfs", MS_NOSUID | MS_NODEV | MS_NOEXEC, "mode=0700")
@@ -106,7 +108,10 @@ class HAProxyProcesses:
                 path.write_bytes(data)
 
     async def start(self, descriptors: Mapping[str, int]) -> None:
-        """By the files as they are. The one before ends once its requests are answered. Raises Unavailable: that one goes on then."""
+        """Start a process with the current files and drain the previous one.
+
+        On failure, raise Unavailable and leave the previous one active.
+        """
         with ExitStack() as stack:
             made = {"ADMIN": self._listen_unix(_PENDING_SOCKET)}
             made |= {
@@ -135,19 +140,24 @@ class HAProxyProcesses:
             await self._wait_until_not_accepting(before)
 
     async def _wait_until_not_accepting(self, process: int) -> None:
-        """Until it has acted on its signal it takes connections, and lacks the new certificates. Then all of its sockets close."""
+        """Wait until the old process has closed its sockets. Until then it accepts connections, but lacks the new certificates."""
         with suppress(Unavailable, TimeoutError):
             async with asyncio.timeout(RESPONSE_TIMEOUT):
                 while await self.runtime_api(process).get_pid():  # noqa: ASYNC110 (it tells nobody)
                     await asyncio.sleep(_POLL_INTERVAL)
 
     def _switch_internal_sockets(self) -> None:
-        """What HAProxy asks itself is answered by the new process from now on, and so are the last requests of former ones."""
+        """Point the internal sockets at the new process, which then handles forward-auth requests and late requests from
+        draining processes.
+        """
         for path in INTERNAL_SOCKETS.values():
             (self._directory / CHROOT_DIR / f"{_PENDING_SOCKET}-{path}").rename(self._directory / CHROOT_DIR / path)
 
     def stop(self) -> None:
-        """Take no more connections, and end with the last one."""
+        """Make the active process stop accepting and exit after its last connection.
+
+        Terminate the oldest draining ones above the limit.
+        """
         if self.pid:
             self.draining.append(self.pid)
             _send_signal(self.pid, signal.SIGUSR1)
@@ -156,7 +166,7 @@ class HAProxyProcesses:
         self.pid = 0
 
     def remove(self) -> None:
-        """With all of its files."""
+        """Stop the active process and delete HAProxy's directory."""
         self.stop()
         while os.path.ismount(self._directory):
             unmount(str(self._directory), MNT_DETACH)
@@ -176,7 +186,7 @@ class HAProxyProcesses:
         on_process_exit(process, handle_exit)
 
     def _spawn(self, descriptors: Mapping[str, int]) -> tuple[subprocess.Popen[bytes], int]:
-        """The process, and the end of a pipe by which it talks."""
+        """Start HAProxy and return the process and the read end of its output pipe."""
         _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
         most = (
             _MAX_CONNECTIONS
@@ -217,7 +227,7 @@ def _send_signal(process: int, number: signal.Signals) -> None:
 
 
 class _StartupOutput:
-    """What a process says of its start. Nobody hears what it says later."""
+    """Captures a process's output during startup. Later output is discarded."""
 
     def __init__(self, reader: asyncio.StreamReader, transport: asyncio.ReadTransport) -> None:
         self._reader = reader
@@ -231,7 +241,7 @@ class _StartupOutput:
         return cls(reader, (await connecting)[0])
 
     async def first_alert(self) -> str:
-        """The first one, once the process has ended."""
+        """Wait for the process to exit and return its first ALERT message."""
         lines = (await self._reader.read()).decode(errors="replace").splitlines()
         return next((line.partition(" : ")[2] for line in lines if "[ALERT]" in line), "HAProxy does not start")
 

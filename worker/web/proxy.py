@@ -1,7 +1,7 @@
-"""The proxy of this node: brings HAProxy to what the control plane says, and keeps it there.
+"""Reconciles this node's HAProxy with the desired state from the control plane.
 
-Tasks, addresses and certificates change while HAProxy runs. For new settings a new process takes over from the one before. Where only this
-machine asks for addresses, there is none before the first connection.
+Tasks, routes and certificates are updated in the running process, and other changes start a new one. If all routes are
+`localhost` names, HAProxy does not start until the first connection.
 """
 
 from __future__ import annotations
@@ -48,17 +48,21 @@ from worker.web.spares import BackendAllocator
 if TYPE_CHECKING:
     from worker.web.authority import LocalCA
 
-PORT_RETRY_INTERVAL = 2.0  # seconds between looks at ports that others have
-_RETRY_DELAY = 10.0  # seconds until HAProxy is tried again, or looked for
-_RESTART_DELAY = 0.1  # seconds until a process that has died is followed by another
-_UPDATE_TIMEOUT = 5.0  # seconds that a task may have to wait before it stops
-_RENEWAL_CHECK_INTERVAL = 86400.0  # seconds between looks at certificates that end
+PORT_RETRY_INTERVAL = 2.0  # seconds between attempts to bind ports that are in use
+_RETRY_DELAY = 10.0  # seconds before retrying if HAProxy failed or is not installed
+_RESTART_DELAY = 0.1  # seconds before replacing a process that died
+_UPDATE_TIMEOUT = 5.0  # seconds that a proxy update may delay stopping a task
+_RENEWAL_CHECK_INTERVAL = 86400.0  # seconds between checks for expiring certificates
 
 log = structlog.get_logger()
 
 
 class DesiredProxyState(msgspec.Struct, frozen=True, kw_only=True):
-    """`needs`: None while no manager was heard since the daemon's start. `own`: this host's addresses on the ingress network."""
+    """Holds the proxy's desired state.
+
+    `needs` is None until a manager has responded since the daemon started. `own` holds this host's addresses on the ingress
+    network.
+    """
 
     sites: tuple[Site, ...] = ()
     tasks: TaskWeights = {}
@@ -67,9 +71,14 @@ class DesiredProxyState(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class WebProxy:
-    """`folder` is for what lies in memory, `durable` for the node's authority. `whose` says who has a port: "container web".
-    `requests`: where they are noted, if at all.
-    `trouble`: why this node does not lead to web addresses, or not by all ports. `refused`: why raw lines are left out, by address."""
+    """Runs this node's reverse proxy.
+
+    `folder` is the tmpfs directory, and `durable` is the local CA's persistent directory. `whose` describes a port's publisher,
+    such as "container web". `requests` is the optional access log.
+
+    `error` explains why this node does not serve routes on some or all ports. `raw_config_errors` explains, per route, why raw
+    lines were dropped.
+    """
 
     def __init__(
         self, folder: Path, durable: Path, whose: Callable[[int], str], requests: AccessLog | None = None
@@ -83,20 +92,18 @@ class WebProxy:
         self._backends = BackendAllocator(
             msgspec.json.decode(self.processes.read_file(BACKENDS_FILE) or b"{}", type=dict[str, str])
         )
-        self._service_names: dict[str, str] = {}  # of services by their ids
+        self._service_names: dict[str, str] = {}  # by service ID
         self._desired: DesiredProxyState | None = None
         self._servers: ServerSlots = {}
-        self._applied: tuple[ProxyPlan, Mapping[str, Certificate]] | None = None  # what it does now
+        self._applied: tuple[ProxyPlan, Mapping[str, Certificate]] | None = None
         self.raw_config_errors: dict[str, str] = {}
-        self._passed_generation = 0  # which turn of the sockets the process has
+        self._passed_generation = 0  # socket generation that the process has
         self._reconcile_delay = _RENEWAL_CHECK_INTERVAL
-        self._active_certificates: dict[str, bytes] = {}  # certificates, by name
-        self._desired_version = self._reconciled_version = (
-            0  # wishes that came, and how many of them were done or failed to be
-        )
+        self._active_certificates: dict[str, bytes] = {}  # by hostname
+        self._desired_version = self._reconciled_version = 0  # reconciled includes failed attempts
         self._reconciled = asyncio.Event()
-        self._watched_fds: list[int] = []  # descriptors that wait for the first connection
-        self._had_connection = False  # whether there was one
+        self._watched_fds: list[int] = []  # watched for the first connection
+        self._had_connection = False
         self.error = ""
 
     async def set_endpoints(
@@ -106,7 +113,7 @@ class WebProxy:
         own: Sequence[str],
         reaches: Callable[[str], bool],
     ) -> None:
-        """The full set. Returns once no new request goes to a task that is not in it."""
+        """Apply the full set of endpoints. Return once new requests no longer go to removed tasks."""
         found = self._backends.assign(build_sites(endpoints), forget=needs is not None)
         wanted = DesiredProxyState(
             sites=found, tasks=compute_task_weights(found, endpoints, reaches), needs=needs, own=tuple(own)
@@ -125,18 +132,18 @@ class WebProxy:
                     await self._reconciled.wait()
         except (
             TimeoutError
-        ):  # a new process takes its time: the one that serves hears of the tasks, and all of it is done again
+        ):  # a reload is slow, so update the active process's tasks now; the reconciler reapplies them
             await self._send_commands([*slot_update_commands(self._servers, assign_slots(wanted.tasks, self._servers))])
 
     async def run(self) -> None:
-        """Follow what is wanted, and see to it that the proxy lives and has its ports, for ever."""
+        """Reconcile forever, keeping HAProxy running and its ports bound."""
         await self._adopt()
         while True:
             if (
                 not await wait_event(self._reconcile_delay, self._changed)
                 and self._reconcile_delay == _RENEWAL_CHECK_INTERVAL
             ):
-                self._applied = None  # certificates that end are made anew
+                self._applied = None  # forces a renewal of expiring certificates
             self._changed.clear()
             asked = self._desired_version
             if self._desired is not None:
@@ -146,11 +153,11 @@ class WebProxy:
             self._reconciled = asyncio.Event()
 
     def _on_process_exit(self) -> None:
-        """The process is gone, and nobody wanted that. One that ends at once is not started all the time."""
+        """Schedule a restart after an unexpected exit. The delay prevents a tight crash loop."""
         asyncio.get_running_loop().call_later(_RESTART_DELAY, self._changed.set)
 
     async def counters(self) -> list[tuple[str, dict[str, str]]]:
-        """HAProxy's own since its last start, each with the name of the service whose task it counts."""
+        """Return HAProxy's per-server counters since its last start, each with its service's name."""
         if not self.processes.pid:
             return []
         rows = await self.processes.runtime_api(self.processes.pid).get_counters()
@@ -158,7 +165,10 @@ class WebProxy:
         return [(service, row) for service, row in services if service]
 
     async def idle_seconds(self, services: Iterable[str]) -> dict[str, float]:
-        """Seconds since a request last went on to each one, by its id; 0 while one goes on or waits. Nothing without HAProxy's word."""
+        """Return the seconds since the last request for each service ID, or 0 if a request is active or waiting.
+
+        The result is empty if HAProxy does not respond.
+        """
         try:
             rows = (
                 await self.processes.runtime_api(self.processes.pid).get_counters(BACKEND_STATS)
@@ -177,7 +187,7 @@ class WebProxy:
         return found
 
     def yield_port(self, port: int) -> bool:
-        """Whether somebody else can have the port now: what only this machine asks for comes last."""
+        """Release the port if the proxy serves only `localhost` routes on it, and return whether it did."""
         self._unwatch_sockets()
         self._changed.set()
         return self._sockets.yield_port(port)
@@ -186,7 +196,7 @@ class WebProxy:
         return self._sockets.is_listening_on(port)
 
     def close(self) -> None:
-        """The proxy goes on."""
+        """Close the daemon's copies of the sockets. HAProxy keeps running."""
         self._unwatch_sockets()
         self._sockets.close()
 
@@ -208,7 +218,7 @@ class WebProxy:
                 self._set_error(str(error))
 
     async def _adopt(self) -> None:
-        """Go on with what an earlier daemon started."""
+        """Adopt the process, sockets and server state of a previous daemon."""
         await self.processes.adopt()
         if self.processes.pid:
             try:
@@ -243,14 +253,15 @@ class WebProxy:
         try:
             await self._sync_routes(wanted, obeyed)
         finally:
-            await self._send_commands(
-                [*slot_update_commands(ended, {})]
-            )  # a shorter path may have their requests by now
+            await self._send_commands([*slot_update_commands(ended, {})])  # a shorter path may now serve these requests
 
     async def _sync_routes(self, wanted: DesiredProxyState, obeyed: bool) -> None:
-        """The addresses. `obeyed`: whether the process that serves has all of their tasks."""
+        """Apply routes and certificates, by hot update if possible.
+
+        `obeyed` is whether the active process has the current tasks and sockets.
+        """
         if wanted.needs is None and self.processes.pid:
-            return  # what is there was made by a manager's word, and nothing else is known yet
+            return  # keep the existing configuration until a manager responds
         needs = wanted.needs or ProxyInputs()
         plan = self._build_plan(wanted, needs)
         if obeyed and (plan, needs.certificates) == self._applied:
@@ -266,7 +277,7 @@ class WebProxy:
         self._applied, self._active_certificates = (plan, needs.certificates), shown
 
     async def _try_hot_update(self, plan: ProxyPlan, shown: Mapping[str, bytes]) -> bool:
-        """Whether the process that serves can go on."""
+        """Try to update the active process in place. Return False if a reload is required."""
         if self.processes.is_outdated or config_fingerprint(plan) != read_fingerprint(
             self.processes.read_file(CONFIG_FILE)
         ):
@@ -296,7 +307,7 @@ class WebProxy:
 
     @cached_property
     def local_ca(self) -> LocalCA:
-        """Like all about certificates it is loaded with the first web address: that is 5 MB of a daemon."""
+        """Return the local CA. Certificate code is imported only for the first route, because it adds 5 MB to the daemon."""
         from worker.web.authority import LocalCA
 
         return LocalCA(self._ca_dir)
@@ -312,7 +323,10 @@ class WebProxy:
         return select_certificates(wished, needs, there, self.local_ca)
 
     async def _send_commands(self, commands: Iterable[str]) -> bool:
-        """Whether the process that serves does so. Former ones hear nothing: they hand their last requests on to it."""
+        """Send commands to the active process and return whether it accepted all of them.
+
+        Draining processes need no updates, because they forward their last requests to the active one.
+        """
         if not self.processes.pid:
             return False
         try:
@@ -323,9 +337,10 @@ class WebProxy:
             return False
 
     async def _reload(self, plan: ProxyPlan, shown: Mapping[str, bytes]) -> None:
-        """Raw lines that HAProxy refuses are left out: they are one service's, and all others' addresses are in the same configuration.
+        """Start a new HAProxy, dropping any raw lines that it rejects so that one service cannot break every route.
 
-        CONFIG has its first line once a process lives by the files: a daemon that is killed before leaves it to the next one.
+        The fingerprint is written only once the process is running. If the daemon is killed earlier, the next daemon therefore
+        reloads.
         """
         refused: dict[str, str] = {}
         wanted, turn = config_fingerprint(plan), self._sockets.generation
@@ -338,7 +353,7 @@ class WebProxy:
             except Unavailable as error:
                 plan, at = drop_rejected_raw_lines(plan, made[CONFIG_FILE], error.message)
                 if not at:
-                    self.processes.write_files(before)  # what the process has that goes on
+                    self.processes.write_files(before)  # restore the files of the process that keeps running
                     raise
                 refused[at] = strip_error_location(error.message)
                 log.warning("raw lines of a web address are left out", address=at, error=refused[at])
@@ -355,7 +370,7 @@ class WebProxy:
             await self.processes.start({**self._sockets.fds_by_variable(), **pipe})
 
     def _watch_sockets(self) -> None:
-        """Until somebody connects."""
+        """Watch the listening sockets, so that the first connection starts HAProxy."""
         loop = asyncio.get_running_loop()
         self._watched_fds = [*self._sockets.fds_by_variable().values()]
         for descriptor in self._watched_fds:

@@ -1,4 +1,4 @@
-"""HAProxy's runtime API: what it takes at any time, without a new process. Management guide, 9.3."""
+"""Implements a client for HAProxy's runtime API, which applies changes without a reload (management guide, section 9.3)."""
 
 from __future__ import annotations
 
@@ -11,31 +11,31 @@ from common.errors import Unavailable
 from worker.web.configuration import CRT_LIST_FILE
 from worker.web.slots import FREE_SLOT, ServerSlot, ServerSlots
 
-RESPONSE_TIMEOUT = 5.0  # seconds that it may take to answer
-BACKEND_STATS, SERVER_STATS = 2, 4  # what has counters: backends as a whole, and their servers
-_MAX_LINE_LENGTH = 8192  # bytes; it takes 16 kB
+RESPONSE_TIMEOUT = 5.0  # seconds
+BACKEND_STATS, SERVER_STATS = 2, 4  # object types for "show stat"
+_MAX_LINE_LENGTH = 8192  # bytes; HAProxy accepts 16 kB
 _SUCCESS_MESSAGES = (
     *("IP changed", "no need to change", "port changed", "nothing changed"),
     *("New server registered", "Already exists a server with the same name"),
 )
-_MAINTENANCE = 1  # in srv_admin_state, of what this API has taken out
+_MAINTENANCE = 1  # srv_admin_state flag for servers disabled through this API
 
 
 class HAProxyClient:
-    """`socket`: where the process listens for it. All of this raises Unavailable where it does not do as it is told."""
+    """Sends commands to the runtime API at `socket`. Methods raise Unavailable if HAProxy does not respond as expected."""
 
     def __init__(self, socket: Path) -> None:
         self._socket = socket
 
     async def run_commands(self, commands: Iterable[str]) -> list[str]:
-        """What was refused, in HAProxy's words."""
+        """Run the commands and return HAProxy's error messages for those that it rejected."""
         said = [
             line.strip() for command in _batch_commands(commands) for line in (await self.request(command)).splitlines()
         ]
         return [line for line in said if line and not line.startswith(_SUCCESS_MESSAGES)]
 
     async def get_pid(self, limit: float | None = RESPONSE_TIMEOUT) -> int:
-        """Its number. Without a `limit`, waits until it serves."""
+        """Return HAProxy's PID. If `limit` is None, wait until it is ready to serve."""
         lines = (await self.request("show info", limit)).splitlines()
         said = dict(line.split(": ", 1) for line in lines if ": " in line)
         if "Pid" not in said:
@@ -43,18 +43,18 @@ class HAProxyClient:
         return int(said["Pid"])
 
     async def get_servers(self) -> ServerSlots:
-        """As they are now."""
+        """Return the current state of all server slots."""
         said = await self.request("show servers state")
         rows = [line.split() for line in said.splitlines() if line.count(" ") > 18 and not line.startswith("#")]
         return {(row[1], row[3]): _parse_server(row) for row in rows if "." in row[3]}
 
     async def get_counters(self, of: int = SERVER_STATS) -> list[dict[str, str]]:
-        """Of each server or backend, by the names of the management guide, 9.1."""
+        """Return the counters of each server or backend, named as in the management guide, section 9.1."""
         said = await self.request(f"show stat -1 {of} -1")
         return [*csv.DictReader(said.removeprefix("# ").strip().splitlines())]
 
     async def set_certificate(self, certificate: str, pem: bytes, host: str = "") -> None:
-        """Use this certificate from now on, as if it were in the file `certificate`. `host`: there was none for this name."""
+        """Load `pem` under the file name `certificate`. Pass `host` if the certificate is new and must be added to the crt-list."""
         new, listed = "", ""
         if host:
             new, listed = (
@@ -94,7 +94,7 @@ def _batch_commands(commands: Iterable[str]) -> Iterator[str]:
 
 
 def _parse_server(row: list[str]) -> ServerSlot:
-    """Columns as in the management guide, "show servers state"."""
+    """Parse a row of "show servers state". The management guide lists the columns."""
     address, state, weight, port = row[4], int(row[6]), int(row[7]), row[18]
     if state & _MAINTENANCE or port == "1":
         return FREE_SLOT

@@ -1,4 +1,4 @@
-"""What the proxy is to lead to: services' web addresses with their tasks, out of what the control plane says. Pure."""
+"""Groups service endpoints into sites, one per route, and computes the tasks and weights of each. It performs no I/O."""
 
 from __future__ import annotations
 
@@ -13,20 +13,23 @@ from common.webaddresses import normalize_routes
 from common.wire import Backend, ServiceEndpoint
 from worker.web import words
 
-MAX_WEIGHT = 256  # what HAProxy takes for the weight of one task
+MAX_WEIGHT = 256  # HAProxy's limit for one server
 TaskWeights = dict[tuple[str, str], dict[str, int]]  # by site and service: "10.0.0.5:80" → weight
 
 
 class ServicePool(msgspec.Struct, frozen=True):
-    """A service at an address, as it wants that. `wakes`: as of its ServiceEndpoint."""
+    """Represents one service on a route, with that service's route settings. `wakes` means that a request scales it up from zero."""
 
-    service: str  # its id
+    service: str  # service ID
     address: WebRoute
     wakes: bool = False
 
 
 class Site(msgspec.Struct, frozen=True):
-    """One address: a host with a path. `pools`: those who share it, the one whose settings count first. `name`: in the configuration."""
+    """Represents one route (a host and path) and the services that share it.
+
+    The settings of the first of `pools` apply. `name` is the HAProxy backend's name.
+    """
 
     name: str
     pools: tuple[ServicePool, ...]
@@ -41,7 +44,10 @@ class Site(msgspec.Struct, frozen=True):
 
 
 def build_sites(endpoints: Iterable[ServiceEndpoint]) -> tuple[Site, ...]:
-    """Services share an address only where all of them want that; else the first one that had it keeps it."""
+    """Group routes into sites.
+
+    Services share a route only if all of them set a weight; otherwise the first one without a weight gets it.
+    """
     found: defaultdict[str, list[ServicePool]] = defaultdict(list)
     for endpoint in sorted(endpoints, key=lambda endpoint: endpoint.service_id):
         for address in normalize_routes(endpoint.web):  # an older manager sends hostnames as they were typed
@@ -65,7 +71,7 @@ def _backend_name(at: str) -> str:
 def compute_task_weights(
     sites: Iterable[Site], endpoints: Iterable[ServiceEndpoint], reaches: Callable[[str], bool] = lambda address: True
 ) -> TaskWeights:
-    """The ready ones at addresses that this node `reaches`."""
+    """Return the weight of each ready task for which `reaches` is true, by site and service."""
     known = {endpoint.service_id: endpoint.backends for endpoint in endpoints if endpoint.web}
     found: TaskWeights = {}
     for site in sites:
@@ -85,7 +91,7 @@ def _task_addresses(address: WebRoute, backends: Iterable[Backend], reaches: Cal
 
 
 def _per_task_weights(wanted: Mapping[str, int], places: Mapping[str, list[str]]) -> dict[str, int]:
-    """Of each task, so that a service's tasks have its share together."""
+    """Return each service's per-task weight, so that its tasks together receive the service's share of traffic."""
     if len(places) == 1:
         return dict.fromkeys(places, 1)
     shares = {service: wanted[service] / max(1, len(there)) for service, there in places.items()}

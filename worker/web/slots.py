@@ -1,4 +1,4 @@
-"""Which task has which server of the configuration: HAProxy takes new addresses for its servers at any time, but no new servers. Pure."""
+"""Assigns tasks to HAProxy server slots, whose addresses can change at run time without a reload. It performs no I/O."""
 
 from __future__ import annotations
 
@@ -8,24 +8,25 @@ import msgspec
 
 from worker.web.sites import TaskWeights
 
-MIN_SLOTS = 4  # servers of a service at an address
+MIN_SLOTS = 4  # per service and route
 
 
 class ServerSlot(msgspec.Struct, frozen=True):
-    """`place`: where its task is; "" for none."""
+    """Represents one server slot. `place` is the task's "address:port", or "" if the slot is free."""
 
     place: str = ""
     weight: int = 1
 
 
 FREE_SLOT = ServerSlot()
-ServerSlots = dict[tuple[str, str], ServerSlot]  # by site and name: "<service>.3"
+ServerSlots = dict[tuple[str, str], ServerSlot]  # by site and server name, such as "<service>.3"
 
 
 def assign_slots(tasks: TaskWeights, before: Mapping[tuple[str, str], ServerSlot]) -> ServerSlots:
-    """Tasks keep their servers. A new one gets that which has been free for longest: connections to the one before may still be open.
+    """Assign tasks to slots, keeping existing assignments and resizing only when necessary.
 
-    Free servers are in the order in which they became free. There are more or fewer than `before` only where that is needed.
+    A new task gets the slot that has been free longest, because connections to a slot's previous task may still be open. Free
+    slots are ordered by when they were freed.
     """
     had: dict[tuple[str, str], ServerSlots] = {}
     for (site, name), server in before.items():
@@ -63,7 +64,7 @@ def _next_assignment(new: Iterator[str], wanted: Mapping[str, int]) -> ServerSlo
 
 
 def slot_update_commands(before: Mapping[tuple[str, str], ServerSlot], after: ServerSlots) -> Iterator[str]:
-    """Commands of HAProxy's runtime API. New tasks come first: there is no moment without any."""
+    """Yield the runtime API commands that update the slots. New tasks are enabled first, so that a backend is never left empty."""
     for (site, name), server in after.items():
         if server.place and before.get((site, name)) != server:
             address, _, port = server.place.rpartition(":")
@@ -76,6 +77,6 @@ def slot_update_commands(before: Mapping[tuple[str, str], ServerSlot], after: Se
 
 
 def removed_route_slots(before: Mapping[tuple[str, str], ServerSlot], after: ServerSlots) -> ServerSlots:
-    """Those of addresses that are there no longer."""
+    """Return the slots of routes that no longer exist."""
     stay = {site for site, _ in after}
     return {key: server for key, server in before.items() if key[0] not in stay}

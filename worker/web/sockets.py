@@ -1,7 +1,7 @@
-"""The ports of web addresses, 80 and 443: listened at by the daemon, and handed to HAProxy.
+"""Owns the listening sockets for ports 80 and 443, which the daemon passes to HAProxy.
 
-So HAProxy needs no rights, and nobody is refused while one process takes over from another. A new daemon gets them back from the process
-that has them.
+HAProxy therefore needs no privileges to bind, and no connection is refused during a reload. A new daemon recovers the sockets
+from the running process.
 """
 
 from __future__ import annotations
@@ -15,13 +15,16 @@ from pathlib import Path
 
 from worker.runtime.syscalls import dup_from_process
 
-PROXY_PORTS = {"PLAIN": 80, "SECURE": 443}  # by the part of their variable's name that goes before a number
+PROXY_PORTS = {"PLAIN": 80, "SECURE": 443}  # keyed by environment variable prefix
 _LOOPBACK_ADDRESSES, _WILDCARD_ADDRESSES = ("127.0.0.1", "::1"), ("0.0.0.0", "::")
 _BACKLOG = 4096
 
 
 class ProxySockets:
-    """`taken`: the ports that others have. `turn`: how often other sockets came or went."""
+    """Holds the proxy's listening sockets.
+
+    `conflicts` holds the ports in use elsewhere. `generation` increases whenever the sockets change.
+    """
 
     def __init__(self) -> None:
         self._listeners: dict[str, list[socket.socket]] = {part: [] for part in PROXY_PORTS}
@@ -29,8 +32,10 @@ class ProxySockets:
         self.generation = 0
 
     def open(self, published: Callable[[int], str], *, near: bool) -> None:
-        """Listen at this machine's own addresses alone, or at all. What others have is tried again with the next call; a `published` port
-        need not be taken for the kernel, which leads it elsewhere."""
+        """Listen on loopback if `near` is set, or else on all addresses. Ports that are in use are retried on the next call.
+
+        A `published` port is skipped even if it could be bound, because the firewall forwards it elsewhere.
+        """
         wanted = _LOOPBACK_ADDRESSES if near else _WILDCARD_ADDRESSES
         self.conflicts = set()
         for part, port in PROXY_PORTS.items():
@@ -55,7 +60,10 @@ class ProxySockets:
                     self.generation += 1
 
     def yield_port(self, port: int) -> bool:
-        """Somebody else is to have the port at once, whatever process has these sockets. False where they are open to other machines."""
+        """Shut down the port's sockets in every process, so that it can be bound immediately.
+
+        Return False unless they are loopback-only.
+        """
         part = next((part for part, number in PROXY_PORTS.items() if number == port), "")
         if not self._listeners.get(part) or bound_address(self._listeners[part][0]) not in _LOOPBACK_ADDRESSES:
             return False
@@ -65,13 +73,13 @@ class ProxySockets:
     def _shut_down_port(self, part: str) -> None:
         for one in self._listeners[part]:
             with suppress(OSError):
-                one.shutdown(socket.SHUT_RDWR)  # for HAProxy, too
+                one.shutdown(socket.SHUT_RDWR)  # also affects HAProxy's copy
             one.close()
             self.generation += 1
         self._listeners[part] = []
 
     def close(self) -> None:
-        """Here alone: HAProxy goes on."""
+        """Close only the daemon's descriptors. HAProxy keeps listening."""
         for one in (one for held in self._listeners.values() for one in held):
             one.close()
         self._listeners = {part: [] for part in PROXY_PORTS}
@@ -87,14 +95,14 @@ class ProxySockets:
         return any(self._listeners[part] for part, number in PROXY_PORTS.items() if number == port)
 
     def fds_by_variable(self) -> dict[str, int]:
-        """By which the configuration knows their descriptors."""
+        """Return the descriptors, keyed by the environment variables that the configuration references."""
         return {f"{part}{number}": one.fileno() for part, number, one in self._enumerate_sockets()}
 
     def _enumerate_sockets(self) -> Iterator[tuple[str, int, socket.socket]]:
         return ((part, number, one) for part, held in self._listeners.items() for number, one in enumerate(held))
 
     def adopt(self, process: int) -> None:
-        """Have what the process was given. Raises OSError."""
+        """Duplicate the listening sockets that were passed to a running HAProxy. Raises OSError."""
         for name, number in sorted(_read_environment(process).items()):
             part = name.rstrip("0123456789")
             if part in PROXY_PORTS:
@@ -116,7 +124,7 @@ def _read_environment(process: int) -> Mapping[str, str]:
 
 
 class _AddressUnavailable(Exception):
-    """This machine has no such addresses."""
+    """Signals that the host does not have the address or does not support its IP version."""
 
 
 def _open_listener(address: str, port: int) -> socket.socket:

@@ -1,5 +1,8 @@
-"""Which backend of HAProxy's configuration an address has. HAProxy takes new names, servers and certificates at any time, but no new
-backends: so there are spare ones, for addresses without settings of their own. Pure."""
+"""Assigns HAProxy backends to routes. It performs no I/O.
+
+HAProxy can add hostnames, servers and certificates at run time, but not backends. The configuration therefore includes spare
+backends for new routes that have no custom settings.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ DEFAULT_SITE = Site("any", (ServicePool("", WebRoute()),))
 
 
 def has_default_settings(address: WebRoute) -> bool:
-    """Whether any backend without settings fits."""
+    """Return whether the route has no custom settings and can therefore use a spare backend."""
     return (
         replace(address, host="", path="", port=0, certificate="", exact=False, weight=0, also=[])
         == DEFAULT_SITE.address
@@ -25,17 +28,20 @@ def has_default_settings(address: WebRoute) -> bool:
 
 
 class BackendAllocator:
-    """Addresses keep theirs for as long as they are there, and no spare one is given twice: in former processes it still has its tasks."""
+    """Assigns backend names.
+
+    A route keeps its backend, and a spare is never reused, because draining processes still have its old tasks.
+    """
 
     def __init__(self, known: Mapping[str, str]) -> None:
-        """`known`: those that HAProxy has by now, by address. Without any, addresses get some of their own names."""
+        """Start from `known`, the existing backend of each route. If it is empty, the first routes get backends named after them."""
         self._backend_by_route = {**known}
         self._next_spare = 1 + max(
             (int(found[1]) for found in map(_SPARE_NAME_PATTERN.fullmatch, known.values()) if found), default=-1
         )
 
     def assign(self, sites: Iterable[Site], *, forget: bool = True) -> tuple[Site, ...]:
-        """The sites with their backends' names. `forget`: addresses that are not among them are gone."""
+        """Return the sites with their backend names. If `forget` is set, drop the assignments of all other routes."""
         first = not self._backend_by_route
         found = {
             site.address.host_path: self._backend_by_route.get(site.address.host_path)
@@ -52,7 +58,7 @@ class BackendAllocator:
         return _spare_name(self._next_spare - 1)
 
     def spare_sites(self) -> tuple[Site, ...]:
-        """As many as there are addresses now."""
+        """Return one spare backend per current route, and at least `MIN_SPARE_BACKENDS`."""
         count = max(MIN_SPARE_BACKENDS, len(self._backend_by_route))
         return tuple(Site(_spare_name(self._next_spare + number), DEFAULT_SITE.pools) for number in range(count))
 

@@ -1,4 +1,4 @@
-"""Users' texts within HAProxy's configuration: each stays one word, and the very text. Configuration manual, 2.2. Pure."""
+"""Quotes user input for HAProxy's configuration, so that each value stays one literal word (configuration manual, section 2.2)."""
 
 from __future__ import annotations
 
@@ -11,21 +11,21 @@ _INVALID_NAME_CHARACTER = re.compile(r"[^A-Za-z0-9.-]")
 
 
 def quote_word(text: str) -> str:
-    """Control characters have no place in a line: they become spaces."""
+    """Quote the text as one word. Control characters are replaced with spaces."""
     text = _CONTROL.sub(" ", text)
     return text if _SAFE_WORD.fullmatch(text) else "'" + text.replace("'", r"'\''") + "'"
 
 
 def quote_format(text: str) -> str:
-    """The same where HAProxy expects a format (8.2.4), in which % begins a variable."""
+    """Quote the text for a log-format argument (section 8.2.4), in which % starts a variable."""
     return quote_word(text.replace("%", "%%"))
 
 
 def encode_path(text: str) -> str:
-    """As it comes in requests and stands in map files: without anything that ends a word or a line."""
+    """Percent-encode a path as it appears in requests and map files, so that it contains no whitespace."""
     return quote(text, safe="/%:@!$&'()*+,;=~")
 
 
 def sanitize_name(text: str) -> str:
-    """For a part of the configuration: of the letters that names may have."""
+    """Replace the characters that are not allowed in HAProxy identifiers."""
     return _INVALID_NAME_CHARACTER.sub("_", text)

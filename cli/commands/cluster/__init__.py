@@ -1,1 +1,1 @@
-"""Commands of `shoal cluster`."""
+"""Implements the `shoal cluster` commands: backup, restore, verification, store migration and downgrade preparation."""

@@ -1,4 +1,4 @@
-"""`shoal cluster backup` and `restore`: sealed here, by a passphrase that no daemon sees."""
+"""Implements `shoal cluster backup` and `restore`. Backups are encrypted on the client, so no daemon sees the passphrase."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ def restore(
 
 
 def read_backup(file: str, passphrase_file: str) -> tuple[files.BackupHeader, bytes]:
-    """The head of the backup as it is in the file, and the backup unsealed."""
+    """Read a backup file and return its original header and its decrypted content."""
     with open_input(file, "a backup") as stream:
         data = stream.read()
     try:
@@ -122,8 +122,11 @@ def _prompt_passphrase(confirm: bool) -> str:
 
 
 def read_passphrases(file: str, *, confirm: bool = False) -> list[bytes]:
-    """As a person types it; behind it, what earlier releases took for it where the file has a byte-order mark or the like. Raises CliError
-    where there is none."""
+    """Return the passphrases to try, from `file` or a prompt. Raises CliError if there is none.
+
+    The first is the passphrase as a user would type it. If the file has a byte-order mark or similar, the second is the raw line,
+    which earlier releases used.
+    """
     if file:
         with open_input(file, "the passphrase") as stream:
             found = _passphrase_candidates(stream.read())
@@ -140,13 +143,13 @@ def _passphrase_candidates(data: bytes) -> list[bytes]:
     raw = data.partition(b"\n")[0].rstrip(b"\r\n")
     try:
         typed = decode_text(data, "surrogateescape").partition("\n")[0].encode(errors="surrogateescape")
-    except ValueError:  # no text, and good as a passphrase
+    except ValueError:  # binary data is still a valid passphrase
         return [raw]
     return [typed] if typed == raw else [typed, raw]
 
 
 def decrypt_backup(data: bytes, passphrases: list[bytes]) -> bytes:
-    """Raises Unauthorized."""
+    """Decrypt a backup with the first passphrase that works. Raises Unauthorized."""
     for passphrase in passphrases[:-1]:
         with suppress(Unauthorized):
             return files.decrypt_backup(data, passphrase)

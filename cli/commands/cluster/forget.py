@@ -1,4 +1,4 @@
-"""`shoal cluster forget`."""
+"""Implements `shoal cluster forget`, which prepares the store for a downgrade."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal cluster migrate`: where the cluster keeps its state."""
+"""Implements `shoal cluster migrate`, which moves the cluster state between Raft and etcd."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from cli.session import Session
 
 MIGRATE_PATH, STORE_PATH = "/shoal/v1/cluster/migrate", "/shoal/v1/cluster/store"
 POLL_INTERVAL = 0.2  # seconds
-MIGRATION_TIMEOUT = 60.0  # seconds that the manager of this node may take
+MIGRATION_TIMEOUT = 60.0  # seconds for this node's manager to switch stores
 
 
 @command(
@@ -38,7 +38,7 @@ def migrate(session: Session, store: str, prefix: str, detach: bool) -> None:
 
 
 def _wait_for_migration(session: Session, number: int) -> None:
-    """Until this node's manager serves from there; while it changes over it does not answer."""
+    """Wait until this node's manager serves from store generation `number`. It does not respond while switching."""
     deadline = time.monotonic() + MIGRATION_TIMEOUT
     while time.monotonic() < deadline:
         try:

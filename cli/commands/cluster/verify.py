@@ -1,4 +1,4 @@
-"""`shoal cluster verify`: opens a backup here, without a daemon."""
+"""Implements `shoal cluster verify`, which checks a backup locally, without a daemon."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from cli.visible import escape_controls
 from common import backup, model
 from common.errors import ShoalError
 
-_KIND_LABELS = {  # what people made; the registry's blobs are on the nodes
+_KIND_LABELS = {  # user-facing objects; registry blobs are stored on the nodes
     model.Node: "nodes",
     model.Service: "services",
     model.Task: "tasks",
@@ -74,7 +74,7 @@ def verify(file: str, passphrase_file: str, form: str, no_trunc: bool) -> None:
 
 
 def summarize_backup(content: backup.BackupContent) -> list[KindSummary]:
-    """What is there, by kinds. Raises ShoalError where this version cannot read something."""
+    """Summarize a backup's objects by kind. Raises ShoalError if this version cannot read them."""
     try:
         objects = [
             _decode_object(kind, raw)
@@ -110,5 +110,5 @@ def _display_name(object: Any) -> str:
         case model.RegistryTag():
             return f"{object.repository}:{object.tag}"
         case model.Task():
-            return ""  # their services are listed
+            return ""  # the services are listed instead
     return str(object.spec.name)

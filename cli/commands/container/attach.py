@@ -1,4 +1,4 @@
-"""`shoal attach`."""
+"""Implements `shoal attach`."""
 
 from __future__ import annotations
 

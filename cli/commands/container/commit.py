@@ -1,4 +1,4 @@
-"""`shoal commit`."""
+"""Implements `shoal commit`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal cp`."""
+"""Implements `shoal cp`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal create`."""
+"""Implements `shoal create`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal diff`."""
+"""Implements `shoal diff`."""
 
 from __future__ import annotations
 

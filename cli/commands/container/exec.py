@@ -1,4 +1,4 @@
-"""`shoal exec`."""
+"""Implements `shoal exec`."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def execute(session: Session, /, **_: object) -> None:
 
 
 def exec_body(ctx: grammar.Context) -> dict[str, Any]:
-    """POST /containers/…/exec."""
+    """Build the body of POST /containers/{id}/exec."""
     params = ctx.params
     if not params["words"]:
         raise grammar.UsageError("'shoal exec' requires at least 2 arguments: a container and a command")

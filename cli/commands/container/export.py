@@ -1,4 +1,4 @@
-"""`shoal export`."""
+"""Implements `shoal export`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal container inspect`."""
+"""Implements `shoal container inspect`."""
 
 from __future__ import annotations
 

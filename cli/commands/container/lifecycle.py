@@ -1,4 +1,4 @@
-"""The commands that move containers from state to state: stop, restart, kill, pause, unpause, wait, rename, rm."""
+"""Implements the container lifecycle commands: stop, restart, kill, pause, unpause, wait, rename and rm."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def _for_each_target(
     of_services: Callable[[list[Service]], Any],
     say: Callable[[str], str] | None = str,
 ) -> None:
-    """`act` on containers, `of_services` on those that a name means which no container has."""
+    """Call `act` for each name that is a container, and `of_services` for each that resolves to services instead."""
     for_each_name(names, lambda name: resolve_name(client, name, act, lambda found: of_services(found.services)), say)
 
 
@@ -126,7 +126,7 @@ def unpause(session: Session, names: tuple[str, ...]) -> None:
 
 
 def _post_to_containers(client: Client, names: tuple[str, ...], action: str) -> None:
-    """The same with each container that a name means."""
+    """POST `action` to every container that the names resolve to."""
 
     def post_action(container: str) -> None:
         client.post(object_path("containers", container, action))

@@ -1,4 +1,4 @@
-"""`shoal logs`."""
+"""Implements `shoal logs`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal ps`."""
+"""Implements `shoal ps`."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def ls(
 def _list_by_names(
     client: Client, names: tuple[str, ...], filters: dict[str, list[str]], query: dict[str, Any]
 ) -> list[dict[str, Any]]:
-    """The containers themselves, and those of services on all nodes."""
+    """List the named containers, and the containers of the named services on all nodes."""
     found: dict[str, dict[str, Any]] = {}
 
     def container_filters(name: str) -> list[tuple[bool, str, str]]:
@@ -98,7 +98,7 @@ def _list_by_names(
 
 
 def list_containers(client: Client, cluster: bool, **query: Any) -> list[dict[str, Any]]:
-    """This node's, or those of services on all nodes of the `cluster`; nodes that are missing are named on stderr."""
+    """List this node's containers or, with `cluster`, the service containers of all nodes. Warn on stderr about missing nodes."""
     if not cluster:
         return list(client.get("/containers/json", **query))
     answer = client.get("/shoal/v1/containers", **query)
@@ -108,7 +108,7 @@ def list_containers(client: Client, cluster: bool, **query: Any) -> list[dict[st
 
 
 def container_list_columns(trunc: bool, *, digests: bool = True) -> Columns:
-    """The fields of a container in lists. `digests`: also of images that have a tag."""
+    """Return the columns of a container list. `digests` also shows the digests of tagged images."""
     return {
         "ID": ("CONTAINER ID", lambda c: short_id(c["Id"]) if trunc else c["Id"]),
         "Image": ("IMAGE", lambda c: _format_image(c["Image"], digests) if trunc else c["Image"]),
@@ -135,7 +135,7 @@ def container_list_columns(trunc: bool, *, digests: bool = True) -> Columns:
 
 
 def format_local_time(moment: float) -> str:
-    """A UNIX time as the local date and time with its zone."""
+    """Format a UNIX timestamp as local date, time and zone."""
     from datetime import datetime
 
     return (

@@ -1,4 +1,4 @@
-"""`shoal port`."""
+"""Implements `shoal port`."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def port(session: Session, name: str, private: str | None) -> None:
 
 
 def _port_bindings(client: Client, name: str) -> dict[str, list[dict[str, str]]]:
-    """Where each is to be had: of a service, on every node."""
+    """Return the port bindings of a container or service. A service's ports are published on every node."""
 
     def container_bindings(name: str) -> dict[str, list[dict[str, str]]]:
         found = client.get(object_path("containers", name, "json"))

@@ -1,4 +1,4 @@
-"""`shoal container prune`."""
+"""Implements `shoal container prune`."""
 
 from __future__ import annotations
 

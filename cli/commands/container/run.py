@@ -1,4 +1,4 @@
-"""`shoal run`."""
+"""Implements `shoal run`."""
 
 from __future__ import annotations
 

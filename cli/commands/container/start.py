@@ -1,4 +1,4 @@
-"""`shoal start`."""
+"""Implements `shoal start`."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def start(session: Session, attach: bool, detach_keys: str, interactive: bool, n
 
 
 def _start_by_name(client: Client, name: str) -> None:
-    """Tasks never run twice: of one that has ended, its service starts another."""
+    """Start a container, service or stack. A task never runs twice, so naming an exited task starts its service instead."""
 
     def start_services(found: ServiceMatch) -> None:
         from cli.names.actions import start_and_wait
@@ -59,6 +59,5 @@ def _start_by_name(client: Client, name: str) -> None:
         service, _, slot = name.partition(".")
         if error.status != 404 or not slot.isdigit():
             raise
-        start_services(
-            resolve_service_or_stack(client, service, ApiError(404, f"No such container: {name}"))
-        )  # whatever node has its container
+        # regardless of which node has the container
+        start_services(resolve_service_or_stack(client, service, ApiError(404, f"No such container: {name}")))

@@ -1,4 +1,4 @@
-"""`shoal stats`."""
+"""Implements `shoal stats`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from cli.session import Session
 from cli.show.listing import print_list
 from cli.show.usage import ContainerUsage, stats_columns, usage_from_stats
 
-REFRESH_INTERVAL = 1.0  # seconds between two drawings
+REFRESH_INTERVAL = 1.0  # seconds
 DEFAULT_COLUMNS = ["ID", "Name", "CPUPerc", "MemUsage", "MemPerc", "NetIO", "BlockIO", "PIDs"]
 _HISTORY_PATH = "shoal/v1/cluster/usage/history"
 _CLEAR_SCREEN = "\033[H\033[2J"
@@ -90,7 +90,7 @@ def _print_history(client: Client, since: int, form: str, nodes: bool, names: tu
 
 
 class StatsCollector:
-    """The newest figures of each container, each kept up by a thread of its own that reads its stream."""
+    """Tracks the latest usage of each container, with one thread per stats stream."""
 
     def __init__(self, client: Client, names: tuple[str, ...], everything: bool, cluster: bool = False) -> None:
         self._client = client
@@ -106,7 +106,7 @@ class StatsCollector:
         return not any(thread.is_alive() for thread in self._threads.values())
 
     def refresh_containers(self) -> None:
-        """Follow containers that are new, forget those that are gone."""
+        """Start tracking new containers and drop those that are no longer listed."""
         wanted = (
             self._container_ids
             if self._has_names
@@ -123,7 +123,7 @@ class StatsCollector:
                 self._threads[name].start()
 
     def latest_usage(self, *, wait: bool = False, timeout: float = 5.0) -> list[ContainerUsage]:
-        """What is known now, in order; `wait` for the first full sample of each."""
+        """Return the latest usage of each container. With `wait`, first wait up to `timeout` seconds for a full sample of each."""
         deadline = time.monotonic() + timeout
         while wait and not self._has_all_samples() and time.monotonic() < deadline:
             time.sleep(0.02)
@@ -138,7 +138,7 @@ class StatsCollector:
                 "GET", object_path("containers", name, "stats"), query={"stream": True}
             ) as response:
                 for number, message in enumerate(response.iter_json()):
-                    # The first message has no earlier sample to compare with, so its CPU share says nothing.
+                    # The first message has no previous sample, so its CPU percentage is meaningless.
                     if number or (message.get("precpu_stats") or {}).get("system_cpu_usage"):
                         self._usage[name] = usage_from_stats(message)
         except (ApiError, ConnectError, CliError):

@@ -1,4 +1,4 @@
-"""`shoal top`."""
+"""Implements `shoal top`."""
 
 from __future__ import annotations
 

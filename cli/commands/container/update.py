@@ -1,4 +1,4 @@
-"""`shoal update`."""
+"""Implements `shoal update`."""
 
 from __future__ import annotations
 

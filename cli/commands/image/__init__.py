@@ -1,1 +1,1 @@
-"""Commands of `shoal image`."""
+"""Implements the `shoal image` and `shoal builder` commands."""

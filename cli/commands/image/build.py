@@ -1,4 +1,4 @@
-"""`shoal build`: an image from a Dockerfile and its context."""
+"""Implements `shoal build`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from common.notation.pairs import collect_labels
 
 
 def _parse_build_arg(text: str) -> tuple[str, str | None]:
-    """A bare NAME takes its value from the environment; without one there the Dockerfile's default stays."""
+    """Parse NAME[=VALUE]. A bare NAME takes its value from the environment; if it is unset, the Dockerfile's default applies."""
     key, equals, value = text.partition("=")
     if not key:
         raise ValueError(f"invalid build argument {text!r}: write NAME=VALUE, or NAME to take it from the environment")
@@ -32,7 +32,7 @@ def _parse_build_arg(text: str) -> tuple[str, str | None]:
 
 
 def _parse_cache_from(text: str) -> str:
-    """An image, also as BuildKit writes it: type=registry,ref=IMAGE."""
+    """Return the image of a --cache-from value, which may use BuildKit's form type=registry,ref=IMAGE."""
     kind, _, rest = text.partition(",")
     if not kind.startswith("type="):
         return text
@@ -42,7 +42,7 @@ def _parse_cache_from(text: str) -> str:
 
 
 def _merge_name_lists(given: Iterable[str]) -> str:
-    """The names of all lists as one list in JSON."""
+    """Merge comma-separated lists into one JSON array."""
     return json.dumps([name for text in given for name in text.split(",") if name])
 
 
@@ -135,7 +135,7 @@ def build(
 
 
 def _build_query(ctx: grammar.Context, label: Iterable[tuple[str, str]]) -> dict[str, Any]:
-    """What the fields given on this command line say, with the labels."""
+    """Build the POST /build query from the given options and labels."""
     query: dict[str, Any] = {"version": "1", "rm": True, "forcerm": True}
     for parameter in ctx.command.parameters:
         value = ctx.params.get(parameter.name) if parameter.to else None
@@ -149,7 +149,7 @@ def _build_query(ctx: grammar.Context, label: Iterable[tuple[str, str]]) -> dict
 def _run_build(
     session: Session, query: dict[str, Any], sources: BuildSources, board: BuildDisplay, *, compress: bool
 ) -> str:
-    """The image's id. Raises CliError with the exit code of a command that failed."""
+    """Run the build and return the image ID. Raises CliError with the exit code of a failed step."""
     image = ""
     with stream_build(session.client, query, sources, compress=compress) as events, board.activate():
         for document in events:

@@ -1,4 +1,4 @@
-"""`shoal builder prune`."""
+"""Implements `shoal builder prune`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal history`."""
+"""Implements `shoal history`."""
 
 from __future__ import annotations
 

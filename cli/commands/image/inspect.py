@@ -1,4 +1,4 @@
-"""`shoal image inspect`."""
+"""Implements `shoal image inspect`."""
 
 from __future__ import annotations
 

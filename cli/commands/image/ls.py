@@ -1,4 +1,4 @@
-"""`shoal images`."""
+"""Implements `shoal images`."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def ls(
 
 
 def image_rows(image: dict[str, Any], digests: bool = False) -> Iterator[dict[str, Any]]:
-    """The image once per name, with Repository, Tag and Digest set."""
+    """Yield one row per name of the image, with Repository, Tag and Digest set."""
     found = {split_reference(name) for name in image.get("RepoTags") or [] if not name.startswith(_NONE)}
     by_repository = dict(split_reference(name) for name in image.get("RepoDigests") or [])
     if not found:
@@ -66,7 +66,6 @@ def image_rows(image: dict[str, Any], digests: bool = False) -> Iterator[dict[st
 
 
 def image_list_columns(trunc: bool) -> Columns:
-    """The fields of an image in lists."""
     return {
         "Repository": ("REPOSITORY", lambda i: i["Repository"]),
         "Tag": ("TAG", lambda i: i["Tag"]),

@@ -1,4 +1,4 @@
-"""`shoal image prune`."""
+"""Implements `shoal image prune`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal pull`, `shoal push` and `shoal search`."""
+"""Implements `shoal pull`, `shoal push` and `shoal search`."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def pull(session: Session, all_tags: bool, platform: str | None, quiet: bool, im
 
 
 def _repository_and_tag(image: str, *, all_tags: bool, quiet: bool) -> tuple[str, str]:
-    """The repository and the tag that a user means; no tag where all are meant."""
+    """Split an image into (repository, tag). The tag defaults to "latest" and is empty with `all_tags`."""
     repository, tag = split_reference(image)
     if all_tags and tag:
         raise grammar.UsageError("tag can't be used with --all-tags/-a")

@@ -1,4 +1,4 @@
-"""`shoal rmi`."""
+"""Implements `shoal rmi`."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def rm(session: Session, force: bool, no_prune: bool, names: tuple[str, ...]) ->
 
 
 def print_removed_images(removed: list[dict[str, str]] | None) -> None:
-    """The lines of the API's list of what was untagged and deleted."""
+    """Print the Untagged and Deleted entries of an image removal response."""
     for step in removed or []:
         for verb in ("Untagged", "Deleted"):
             if step.get(verb):

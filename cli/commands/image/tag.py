@@ -1,4 +1,4 @@
-"""`shoal tag`."""
+"""Implements `shoal tag`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal load`, `shoal save` and `shoal import`: images as tar archives."""
+"""Implements `shoal load`, `shoal save` and `shoal import`."""
 
 from __future__ import annotations
 
@@ -72,5 +72,5 @@ def import_(
 
 
 def _upload_body(file: BinaryIO, verb: str, quiet: bool) -> Iterable[bytes]:
-    """The file's bytes, with a progress bar beside where a terminal shows it."""
+    """Return the file's content in chunks. Unless `quiet`, show a progress bar on a terminal."""
     return read_chunks(file) if quiet else with_progress_bar(read_chunks(file), verb, os.fstat(file.fileno()).st_size)

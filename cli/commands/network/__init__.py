@@ -1,1 +1,1 @@
-"""Commands of `shoal network`."""
+"""Implements the `shoal network` commands."""

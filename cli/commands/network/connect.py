@@ -1,4 +1,4 @@
-"""`shoal network connect` and `shoal network disconnect`."""
+"""Implements `shoal network connect` and `disconnect`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal network create`."""
+"""Implements `shoal network create`."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def create(session: Session, /, name: str, **_: object) -> None:
 
 
 def address_pools(params: dict[str, Any]) -> list[dict[str, Any]]:
-    """IPAM.Config: gateways, ranges and auxiliary addresses each in the subnet that holds them. Raises ValueError."""
+    """Build IPAM.Config, assigning each gateway, range and auxiliary address to the subnet that contains it. Raises ValueError."""
     pools = [{"Subnet": subnet} for subnet in params["subnets"]]  # type: list[dict[str, Any]]
     for field_name, values in (("Gateway", params["gateways"]), ("IPRange", params["ranges"])):
         for value in values:

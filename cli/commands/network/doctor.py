@@ -1,4 +1,4 @@
-"""`shoal network doctor`."""
+"""Implements `shoal network doctor`."""
 
 from __future__ import annotations
 

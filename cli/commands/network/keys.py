@@ -1,4 +1,4 @@
-"""`shoal network rotate-keys`."""
+"""Implements `shoal network rotate-keys`."""
 
 from __future__ import annotations
 

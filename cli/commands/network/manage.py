@@ -1,4 +1,4 @@
-"""`shoal network ls`, `inspect`, `rm` and `prune`."""
+"""Implements `shoal network ls`, `inspect`, `rm` and `prune`."""
 
 from __future__ import annotations
 
@@ -36,7 +36,6 @@ def ls(session: Session, filters: dict[str, list[str]], form: str, no_trunc: boo
 
 
 def network_list_columns(trunc: bool) -> Columns:
-    """The fields of a network in lists."""
     return {
         "ID": ("NETWORK ID", lambda n: short_id(n["Id"]) if trunc else n["Id"]),
         "Name": ("NAME", lambda n: n["Name"]),

@@ -1,1 +1,1 @@
-"""Commands of `shoal node`."""
+"""Implements the `shoal node` commands."""

@@ -1,4 +1,4 @@
-"""`shoal node ok-to-stop`."""
+"""Implements `shoal node ok-to-stop`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal node inspect`."""
+"""Implements `shoal node inspect`."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -
 
 
 def fetch_node(client: Client, name: str) -> Any:
-    """A node by name or id; "self" is the one that answers."""
+    """Fetch a node by name or ID. "self" is the node that serves the request."""
     return client.get(object_path("nodes", local_node_id(client) if name == "self" else name))
 
 

@@ -1,4 +1,4 @@
-"""`shoal node ls`."""
+"""Implements `shoal node ls`."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def _manager_status(node: dict[str, Any]) -> str:
 
 
 def _columns(own: str) -> Columns:
-    """`own`: the id of the node that answered, which is marked by a star."""
+    """Return the columns of a node list. `own` is the ID of the responding node, which is marked with an asterisk."""
     return {
         "ID": ("ID", lambda n: n["ID"]),
         "IDMark": ("ID", lambda n: n["ID"] + (" *" if n["ID"] == own else "")),

@@ -1,4 +1,4 @@
-"""`shoal node ps`."""
+"""Implements `shoal node ps`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal node rebalance`: running tasks move to nodes that have joined or come back."""
+"""Implements `shoal node rebalance`, which moves running tasks to new or recovered nodes."""
 
 from __future__ import annotations
 

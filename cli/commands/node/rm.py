@@ -1,4 +1,4 @@
-"""`shoal node rm`."""
+"""Implements `shoal node rm`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal node update`, `promote` and `demote`."""
+"""Implements `shoal node update`, `promote` and `demote`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal node stats`."""
+"""Implements `shoal node stats`."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ DEFAULT_COLUMNS = ["Hostname", "Status", "CPUPerc", "MemUsage", "MemPerc", "Disk
 
 
 class ResourceUsage(NamedTuple):
-    """Of something that a node has; `whole` is 0 where the node did not say."""
+    """Holds the usage and capacity (`whole`) of one resource. The capacity is 0 if the node did not report."""
 
     used: float = 0.0
     whole: float = 0.0
 
 
 class NodeUsage(NamedTuple):
-    """`cpu` in processors, the others in bytes."""
+    """Holds one node's usage: `cpu` in processors, `memory` and `disk` in bytes."""
 
     node: dict[str, Any]
     cpu: ResourceUsage

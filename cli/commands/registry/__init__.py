@@ -1,1 +1,1 @@
-"""`shoal registry`: the cluster's own registry."""
+"""Implements the `shoal registry` commands for the built-in registry and for cluster-wide registry credentials."""

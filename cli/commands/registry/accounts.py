@@ -1,4 +1,4 @@
-"""`shoal registry login`, `accounts` and `logout`: the accounts by which all nodes pull services' images."""
+"""Implements `shoal registry login`, `accounts` and `logout`, which manage the credentials that nodes use to pull service images."""
 
 from __future__ import annotations
 

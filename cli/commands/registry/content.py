@@ -1,4 +1,4 @@
-"""`shoal registry ls`, `tags` and `rm`: what is in the cluster's registry."""
+"""Implements `shoal registry ls`, `tags` and `rm`."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def _remove_reference(session: Session, text: str) -> None:
 
 
 def split_registry_reference(text: str) -> tuple[str, str]:
-    """Repository, and tag or digest. Raises CliError where there is none of both."""
+    """Split a reference into (repository, tag or digest). Raises CliError if it has neither."""
     repository, at, digest = strip_registry_host(text).partition("@")
     head, colon, tag = repository.rpartition(":")
     if at:
@@ -87,6 +87,6 @@ def split_registry_reference(text: str) -> tuple[str, str]:
 
 
 def strip_registry_host(text: str) -> str:
-    """team/app of localhost:5000/team/app: the registry is the cluster's, whatever it is called."""
+    """Turn localhost:5000/team/app into team/app. Any host is taken to mean the cluster's registry."""
     first, slash, rest = text.partition("/")
     return rest if slash and (":" in first or first == "localhost") else text

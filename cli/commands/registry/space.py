@@ -1,4 +1,4 @@
-"""`shoal registry df`, `gc` and `update`: what the cluster's registry takes, on which nodes, and how many copies it keeps."""
+"""Implements `shoal registry df`, `gc` and `update`: disk usage, garbage collection and replication settings."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Commands of `shoal service`."""
+"""Implements the `shoal service` commands."""

@@ -1,4 +1,4 @@
-"""`shoal service approve`."""
+"""Implements `shoal service approve`, which lets a canary update continue."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal service create`."""
+"""Implements `shoal service create`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal service history`."""
+"""Implements `shoal service history`."""
 
 from __future__ import annotations
 

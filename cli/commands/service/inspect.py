@@ -1,4 +1,4 @@
-"""`shoal service inspect`."""
+"""Implements `shoal service inspect`."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -
 
 
 def pretty_lines(service: dict[str, Any]) -> Iterator[str]:
-    """A service in words, line by line."""
+    """Yield the lines of the --pretty output."""
     spec = service["Spec"]
     yield from _format_fields("", ID=service["ID"], Name=spec["Name"], Labels=format_labels(spec.get("Labels")))
     yield from _format_fields("", **{"Service Mode": service_mode(service).capitalize()})
@@ -104,7 +104,7 @@ def _autoscale_fields(service: dict[str, Any]) -> dict[str, Any]:
 
 
 def _describe_baseline(resources: dict[str, Any], key: str) -> str:
-    """What shares are measured against, as the managers have it."""
+    """Describe the baseline that managers use for autoscaling percentages: the reservation if set, otherwise the limit."""
     kinds = (("Reservations", "what a task reserves"), ("Limits", "a task's limit"))
     return next((text for kind, text in kinds if (resources.get(kind) or {}).get(key)), "")
 

@@ -1,4 +1,4 @@
-"""`shoal service logs`."""
+"""Implements `shoal service logs`."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def logs(session: Session, /, name: str, no_resolve: bool, raw: bool, **given: A
 
 
 def _resolve_log_source(client: Client, name: str) -> tuple[str, bool]:
-    """(path of the logs, whether they are a terminal's) of a service or task."""
+    """Return the logs path of a service or task, and whether it uses a TTY."""
     try:
         found = client.get(object_path("services", name))
     except ApiError as error:

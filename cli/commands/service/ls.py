@@ -1,4 +1,4 @@
-"""`shoal service ls`."""
+"""Implements `shoal service ls`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool) 
 
 
 def print_services(found: list[dict[str, Any]], *, form: str, quiet: bool) -> None:
-    """The list of services, by name."""
+    """Print a service list, sorted by name."""
     found = sorted(found, key=lambda s: s["Spec"]["Name"])
     completed = {"Replicas": ("REPLICAS", lambda s: format_replicas(s, whole=True))}
     further = [name for name, is_there in OPTIONAL_COLUMNS.items() if any(map(is_there, found))]
@@ -37,15 +37,18 @@ def print_services(found: list[dict[str, Any]], *, form: str, quiet: bool) -> No
 
 
 def service_mode(service: dict[str, Any]) -> str:
-    """ "replicated", "global", "replicated job", "global job"."""
+    """Return "replicated", "global", "replicated job" or "global job"."""
     names = {"Global": "global", "ReplicatedJob": "replicated job", "GlobalJob": "global job"}
     mode = service["Spec"].get("Mode") or {}
     return next((name for key, name in names.items() if mode.get(key) is not None), "replicated")
 
 
 def format_replicas(service: dict[str, Any], *, whole: bool = False) -> str:
-    """ "2/3", with what else limits it: "2/3 (max 1 per node)"; of a job "0/1 (1/1 completed)". With `whole` so it is for other services
-    whose tasks ended well for good, too, and those that were stopped, wait for approval or are unhealthy say so."""
+    """Format the REPLICAS column: "2/3", "2/3 (max 1 per node)", or "0/1 (1/1 completed)" for a job.
+
+    With `whole`, also show the completed tasks of other services, and mark services that are stopped, unhealthy or awaiting
+    approval.
+    """
     status, health = service.get("ServiceStatus") or {}, service.get("Health") or {}
     running, desired = status.get("RunningTasks", 0), status.get("DesiredTasks", 0)
     if whole and service.get("Stopped"):
@@ -71,7 +74,7 @@ def format_service_ports(service: dict[str, Any]) -> str:
 
 
 def service_image_name(spec: dict[str, Any]) -> str:
-    """The image's name without its digest."""
+    """Return the image name without its digest."""
     container = (spec.get("TaskTemplate") or spec).get("ContainerSpec") or {}
     return str(container.get("Image", "")).partition("@")[0]
 
@@ -86,7 +89,8 @@ COLUMNS: Columns = {
     "URLs": ("ADDRESSES", lambda s: ", ".join(s.get("URLs") or ())),
     "NextRun": ("NEXT RUN", format_next_run),
 }
+# shown only if at least one service has a value
 OPTIONAL_COLUMNS = {
     "URLs": lambda s: s.get("URLs"),
     "NextRun": format_next_run,
-}  # columns that are there where a service has something in them
+}

@@ -1,4 +1,4 @@
-"""`shoal service ps`."""
+"""Implements `shoal service ps`."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def ps(session: Session, filters: dict[str, list[str]], names: tuple[str, ...], 
 
 
 def format_scaling_status(service: Service) -> str:
-    """Why a service that follows its load has so many tasks, as a line; "" for others."""
+    """Return a line that explains the last autoscaling decision or error, or "" if there is none."""
     last, name = service.get("Scaling") or {}, service["Spec"]["Name"]
     if trouble := last.get("Trouble"):
         return f"{name}: not scaled: {trouble}\n"
@@ -48,14 +48,14 @@ def format_scaling_status(service: Service) -> str:
 
 
 def _canary_task_ids(client: Client, services: list[Service]) -> set[str]:
-    """Ids of the tasks that alone have an update which waits."""
+    """Return the IDs of the canary tasks of pending updates."""
     if not (waiting := [service["ID"] for service in services if service.get("Trial")]):
         return set()
     return {task["ID"] for task in client.get("/tasks", filters={"service": waiting, "_up-to-date": ["true"]})}
 
 
 def _fetch_services(client: Client, names: tuple[str, ...]) -> tuple[list[Service], list[str]]:
-    """(the services, messages about those that do not exist)."""
+    """Return (services found, error messages for the names that do not exist)."""
     found, errors = [], []
     for name in names:
         try:

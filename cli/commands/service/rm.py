@@ -1,4 +1,4 @@
-"""`shoal service rm`."""
+"""Implements `shoal service rm`."""
 
 from __future__ import annotations
 

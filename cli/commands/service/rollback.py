@@ -1,4 +1,4 @@
-"""`shoal service rollback`."""
+"""Implements `shoal service rollback`."""
 
 from __future__ import annotations
 

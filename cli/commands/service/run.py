@@ -1,4 +1,4 @@
-"""`shoal service run`."""
+"""Implements `shoal service run`."""
 
 from __future__ import annotations
 

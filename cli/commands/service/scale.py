@@ -1,4 +1,4 @@
-"""`shoal service scale`."""
+"""Implements `shoal service scale`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal service update`, and how every change of a service is sent."""
+"""Implements `shoal service update`, and the update request that `scale` and `rollback` share."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def _build_updated_spec(client: Client, old: dict[str, Any]) -> dict[str, Any]:
 def update_service(
     client: Client, found: dict[str, Any], spec: dict[str, Any], *, rollback: bool = False, with_account: bool = False
 ) -> str:
-    """Replace a service's spec, if nobody else did meanwhile; returns its id."""
+    """Replace a service's spec and return its ID. The request fails if the service has changed since `found` was read."""
     answer = client.post(
         object_path("services", found["ID"], "update"),
         spec,

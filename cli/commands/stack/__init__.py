@@ -1,1 +1,1 @@
-"""Commands of `shoal stack`."""
+"""Implements the `shoal stack` commands, and `shoal up`, `plan`, `down` and `watch`."""

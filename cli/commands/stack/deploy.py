@@ -1,4 +1,4 @@
-"""`shoal stack deploy` and `shoal stack config`."""
+"""Implements `shoal stack deploy` and `shoal stack config`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from common.composefile.load import Compose, load_compose
 from common.composefile.normalize import apply_profiles, normalize_project
 
 RESOLVE_IMAGE_MODES = ("always", "changed", "never")
-Service = dict[str, Any]  # as the API has it
+Service = dict[str, Any]  # API representation
 _ACTION_VERBS = {"create": "Creating", "remove": "Removing"}
 _FILES_OPTION = grammar.option(
     "-c",
@@ -113,7 +113,7 @@ def _stack_services(client: Client, stack: str) -> list[Service]:
 
 
 def _report_steps(plan: Plan, present: list[Service]) -> list[Service]:
-    """Say what was done in Docker's words, which programs read. Returns the file's services."""
+    """Print the applied steps in Docker's wording, which scripts parse. Return the services that the file defines."""
     services, found = {f"service {service['Spec']['Name']}": service for service in present}, []
     for step in plan["Steps"]:
         what = f"{step['Kind']} {step['Name']}"
@@ -137,9 +137,7 @@ def config(files: tuple[str, ...], skip_interpolation: bool) -> None:
     found = _load_compose(files, variables=not skip_interpolation)
     sections: Any = {name: section for name, section in found.sections.items() if section}
     if not skip_interpolation:
-        sections = escape_dollars(
-            coerce_types(sections)
-        )  # what is shown can be deployed: no variable is looked for again
+        sections = escape_dollars(coerce_types(sections))  # so that deploying the output does not interpolate again
     print(yaml.safe_dump(sections, sort_keys=False, allow_unicode=True), end="")
 
 
@@ -149,7 +147,7 @@ def _load_compose(files: tuple[str, ...], *, variables: bool = True) -> Compose:
 
 
 def _compose_paths(files: tuple[str, ...]) -> list[str]:
-    """Each -c is a file, or several with commas between them."""
+    """Expand the -c options, each of which is a file or a comma-separated list of files."""
     if not files:
         raise grammar.UsageError("name a compose file by -c FILE")
     return [path for given in files for path in ([given] if os.path.exists(given) else given.split(",")) if path]

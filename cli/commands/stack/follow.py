@@ -1,4 +1,4 @@
-"""`shoal stack follow`: the cluster deploys what a git repository says."""
+"""Implements `shoal stack follow`, which configures GitOps sync for a stack."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal stack logs`, and what `shoal logs` shows of services and stacks."""
+"""Implements `shoal stack logs`, and `shoal logs` for services and stacks."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def logs(session: Session, /, name: str, **query: Any) -> None:
 
 
 def print_service_logs(client: Client, meant: ServiceMatch, query: dict[str, Any]) -> None:
-    """`query`: that of a container's logs."""
+    """Print the logs of a service or stack. `query` takes the same parameters as container logs."""
     path = stack_path(meant.stack, "logs") if meant.stack else object_path("services", meant.services[0]["ID"], "logs")
     template = meant.services[0]["Spec"]["TaskTemplate"].get("ContainerSpec") or {}
     tty = not meant.stack and bool(template.get("TTY"))

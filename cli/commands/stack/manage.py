@@ -1,4 +1,4 @@
-"""`shoal stack ls`, `ps`, `services` and `rm`."""
+"""Implements `shoal stack ls`, `ps`, `services` and `rm`."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def ps(session: Session, filters: dict[str, list[str]], name: str, **shown: Any)
 def rm(session: Session, names: tuple[str, ...]) -> None:
     missing = []
     for stack in names:
-        # `docker stack deploy` makes a network of this node where the file says so, then fails.
+        # If the file requests a node-local network, `docker stack deploy` creates it and then fails.
         local = session.client.get("/networks", filters={**_with_stack_filter({}, stack), "scope": ["local"]})
         try:
             steps = session.client.delete(stack_path(stack))["Steps"]

@@ -1,4 +1,4 @@
-"""`shoal stack history`, `rollback` and `diff`: what was deployed, by whom, and going back to it."""
+"""Implements `shoal stack history`, `rollback` and `diff`."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ def _require_revisions(stack: dict[str, Any]) -> list[Revision]:
 
 
 def _revision_lines(revision: Revision) -> list[str]:
-    """The project as a file, each image with its digest, each secret and config with a mark that changes with its content."""
+    """Render a revision as YAML lines, with image digests and a content fingerprint for each secret and config."""
     import yaml
 
     project = {section: {**entries} for section, entries in revision["Project"].items() if entries}

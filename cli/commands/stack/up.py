@@ -1,4 +1,4 @@
-"""`shoal up`, `shoal plan` and `shoal down`: one compose file, on a laptop and on a cluster."""
+"""Implements `shoal up`, `shoal plan` and `shoal down`, which work the same on one machine and on a cluster."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from cli.develop.session import WatchSession
 
-EXIT_CHANGES_PENDING = 2  # the exit code of `shoal plan` where something would change
+EXIT_CHANGES_PENDING = 2  # returned by `shoal plan` if anything would change
 
 
 @command(
@@ -127,7 +127,10 @@ def _create_watch_session(client: Client, project: Project, *, builds: bool) -> 
 def wait_for_stack(
     client: Client, plan: Plan, lines: StatusLines, *, limit: int = 0, strict: bool = True
 ) -> DeploymentMonitor:
-    """Wait for a deploy's services. `strict`: raises CliError where one fails; else their logs follow, which show more than waiting."""
+    """Wait for a deployment's services to converge.
+
+    With `strict`, raise CliError if one fails. Otherwise monitor new tasks only briefly, because their logs are shown next.
+    """
     watch = DeploymentMonitor(client, plan) if strict else DeploymentMonitor(client, plan, calm=SHORT_MONITOR_PERIOD)
     watch.wait_until_converged(lines, limit=limit, strict=strict)
     return watch
@@ -165,7 +168,7 @@ def down(session: Session, volumes: bool, **given: Any) -> None:
 
 
 def _compute_plan(node: DeployNode, project: Project, built: dict[str, tuple[str, str]] | None = None) -> Plan:
-    """What `up` would still build keeps its present image here: nobody knows the next one before it is built."""
+    """Return a dry-run plan. Unless `built` is given, services with `build` keep their current image, since the next one is unknown."""
     unknown = built is None
     built = deployed_images(node, project) if built is None else built
     found = send_deployment(node, project, build_deployment(node, project, built), dry_run=True)

@@ -1,4 +1,4 @@
-"""`shoal watch`: files of this machine on their way into running tasks."""
+"""Implements `shoal watch`, which syncs local file changes into running tasks."""
 
 from __future__ import annotations
 

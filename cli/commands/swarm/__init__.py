@@ -1,1 +1,1 @@
-"""Commands of `shoal swarm`."""
+"""Implements the `shoal swarm` commands."""

@@ -1,4 +1,4 @@
-"""`shoal swarm ca`."""
+"""Implements `shoal swarm ca`."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def _next_rotation_counter(session: Session) -> int:
 
 
 def _wait_for_rotation(session: Session, quiet: bool) -> None:
-    """Until all nodes that are there have followed; shows how far they are. The certificate alone goes to stdout."""
+    """Wait until all reachable nodes use the new root CA. Progress goes to stderr, so that stdout holds only the certificate."""
     try:
         with StatusArea(sys.stderr, quiet=quiet) as area:
             while True:
@@ -86,7 +86,11 @@ def _wait_for_rotation(session: Session, quiet: bool) -> None:
 
 
 class RotationProgress(NamedTuple):
-    """`certified` of `nodes` have a certificate by the new root, `trusting` trust what they have to. `late`: the others' names."""
+    """Describes the progress of a root CA rotation.
+
+    Of `nodes` nodes, `certified` have a certificate from the new root and `trusting` have the current trust root. `late` names
+    the unreachable nodes that have not rotated. `over` is true once all other nodes have.
+    """
 
     digest: str
     nodes: int
@@ -127,6 +131,6 @@ def rotation_progress(swarm: Json, nodes: Sequence[Json]) -> RotationProgress:
 
 
 def _is_unreachable(node: Json) -> bool:
-    """Also a locked manager, whose node works on."""
+    """Return whether a node is down or its manager is unreachable. That includes a locked manager, whose node keeps running."""
     manager = node.get("ManagerStatus") or {}
     return node["Status"]["State"] == "down" or manager.get("Reachability") == "unreachable"

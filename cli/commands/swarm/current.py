@@ -1,4 +1,4 @@
-"""The swarm that is there: where its managers are, its unlock key, changes of its spec."""
+"""Provides helpers shared by the swarm commands: the join address, the unlock key and spec updates."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from cli.session import Session
 
 
 def manager_address(session: Session) -> str:
-    """The address that others join at."""
+    """Return the address at which other nodes join, preferring this node's."""
     swarm = session.client.get("/info")["Swarm"]
     managers = {m.get("NodeID", ""): str(m["Addr"]) for m in swarm.get("RemoteManagers") or []}
     return managers.get(swarm.get("NodeID", "")) or next(iter(managers.values()), "")
@@ -27,7 +27,7 @@ def print_unlock_key(key: str) -> None:
 
 
 def update_swarm(session: Session, changes: dict[str, Any], **query: Any) -> None:
-    """Merge changes into the swarm's spec, if nobody else changed it meanwhile."""
+    """Merge changes into the swarm's spec. The request fails if the spec was modified concurrently."""
     swarm = session.client.get("/swarm")
     spec = swarm["Spec"]
     for section, values in changes.items():

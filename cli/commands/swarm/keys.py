@@ -1,4 +1,4 @@
-"""`shoal swarm join-token`, `unlock-key` and `unlock`."""
+"""Implements `shoal swarm join-token`, `unlock-key`, `unlock` and `rotate-key`."""
 
 from __future__ import annotations
 
@@ -14,10 +14,11 @@ from cli.session import Session
 from cli.show.files import read_stdin_text
 
 POLL_INTERVAL = 0.2  # seconds
+# seconds until managers that lack the new key are listed, and until a troubleshooting hint is added
 WAIT_NOTICE_DELAY, WAIT_HINT_DELAY = (
     3.0,
     30.0,
-)  # seconds until managers are named that have not got the key, and until something may be wrong with them
+)
 
 
 @command(
@@ -68,7 +69,7 @@ def unlock(session: Session) -> None:
 
 
 def _check_locked(state: str) -> None:
-    """Before anybody types a key in vain."""
+    """Raise CliError unless the swarm is locked, so that the user is not prompted for a key needlessly."""
     if state == "inactive":
         raise CliError("Error: This node is not part of a swarm")
     if state != "locked":

@@ -1,4 +1,4 @@
-"""`shoal swarm init`, `join`, `leave` and `update`."""
+"""Implements `shoal swarm init`, `join`, `leave` and `update`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ AVAILABILITY = grammar.Choice(["active", "pause", "drain"])
 
 
 def read_pem(path: str) -> str:
-    """Raises ValueError."""
+    """Read a PEM file. Raises ValueError."""
     try:
         return read_text(path)
     except (OSError, ValueError) as error:
@@ -33,7 +33,7 @@ def read_pem(path: str) -> str:
 
 
 def parse_external_ca(text: str) -> dict[str, Any]:
-    """ "protocol=cfssl,url=https://ca.example/sign" → the API's ExternalCA."""
+    """Parse "protocol=cfssl,url=https://ca.example/sign" into the API's ExternalCA."""
     result: dict[str, Any] = {}
     for name, value in parse_fields(text):
         if name in ("protocol", "url"):
@@ -48,7 +48,7 @@ def parse_external_ca(text: str) -> dict[str, Any]:
 
 
 def root_ca_options(base: str) -> Decorator:
-    """A root CA that the user brings."""
+    """Declare the options that supply a custom root CA."""
     pem = ValueType("pem-file", read_pem)
     return option_group(
         field_option(
@@ -64,7 +64,7 @@ def root_ca_options(base: str) -> Decorator:
 
 
 def swarm_spec_options(base: str) -> Decorator:
-    """Settings of the swarm that `init` and `update` have in common; `base` is the spec's place in the request."""
+    """Declare the options that `init` and `update` share. `base` is the spec's path prefix in the request body."""
     return option_group(
         field_flag(
             f"{base}EncryptionConfig.AutoLockManagers",

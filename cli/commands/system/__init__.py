@@ -1,1 +1,1 @@
-"""Commands of `shoal system`, and those about the whole daemon."""
+"""Implements the `shoal system` commands and other daemon-wide commands, such as `doctor` and `version`."""

@@ -1,4 +1,4 @@
-"""`shoal system df`."""
+"""Implements `shoal system df`."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _COLUMNS: Columns = {
 
 
 def summarize_disk_usage(usage: dict[str, Any]) -> list[dict[str, Any]]:
-    """One row per kind of object: how many there are, are in use, and what they take."""
+    """Return one row per object kind, with its total and active counts, size and reclaimable space."""
     images = usage.get("Images") or []
     used = sum(i["Size"] - max(i.get("SharedSize", 0), 0) for i in images if i.get("Containers", 0) > 0)
     layers = usage.get("LayersSize") or 0

@@ -1,4 +1,4 @@
-"""`shoal doctor`."""
+"""Implements `shoal doctor`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ FINDING_COLUMNS: Columns = {
     "Next": ("NEXT", lambda one: one["next"]),
 }
 _LEVEL_COLORS = {"error": "red", "warning": "yellow", "unknown": "magenta", "repaired": "green"}
-_MAX_LISTED_NODES = 5  # nodes in one line
+_MAX_LISTED_NODES = 5  # nodes listed per finding
 _LEVEL_WIDTH = max(map(len, _LEVEL_COLORS))
 
 
@@ -61,7 +61,7 @@ def format_doctor_report(found: dict[str, Any], *, colour: bool = False) -> Iter
 
 
 def format_findings(findings: list[dict[str, Any]], *, colour: bool = False) -> Iterator[str]:
-    """Each with its next step; what is the same on several nodes once."""
+    """Yield each finding with its suggested next step. Identical findings from several nodes are merged."""
     for (word, text, step), nodes in _group_findings(findings).items():
         level = word.ljust(_LEVEL_WIDTH)
         yield f"{colorize(level, _LEVEL_COLORS.get(word, '')) if colour else level}  {escape_controls(_format_node_prefix(nodes) + text)}"
@@ -70,7 +70,7 @@ def format_findings(findings: list[dict[str, Any]], *, colour: bool = False) -> 
 
 
 def _group_findings(findings: list[dict[str, Any]]) -> dict[tuple[str, str, str], list[str]]:
-    """The nodes of each level, text and next step."""
+    """Map each (level, text, next step) to the nodes that reported it."""
     same: dict[tuple[str, str, str], list[str]] = {}
     for one in findings:
         same.setdefault((one["level"], one["text"], one["next"]), []).append(one["node"])

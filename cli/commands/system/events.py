@@ -1,4 +1,4 @@
-"""`shoal events`."""
+"""Implements `shoal events`."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def _choose_formatter(form: str, plain: Callable[[dict[str, Any]], str]) -> Any:
 
 
 def format_event(event: dict[str, Any]) -> str:
-    """One event as a line: time, kind, action, id, attributes."""
+    """Format an event as one line: time, type, action, ID and attributes."""
     actor = event.get("Actor") or {}
     attributes = ", ".join(f"{k}={v}" for k, v in sorted((actor.get("Attributes") or {}).items()))
     text = f"{_format_event_time(event)} {event.get('Type', '')} {event.get('Action', '')} {actor.get('ID', '')}"
@@ -61,7 +61,7 @@ def format_event(event: dict[str, Any]) -> str:
 
 
 def format_audit_record(change: dict[str, Any]) -> str:
-    """One record of the audit as a line: time, who, from where, what became of which objects."""
+    """Format an audit record as one line: time, user, origin and the changed objects."""
     moment = datetime.fromisoformat(change["Time"]).astimezone().isoformat(timespec="milliseconds")
     done = [_format_object_change(one) for one in change["Objects"]]
     if change["More"]:

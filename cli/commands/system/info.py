@@ -1,4 +1,4 @@
-"""`shoal info`."""
+"""Implements `shoal info`."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def info(session: Session, form: str) -> None:
 
 
 def info_fields(found: dict[str, Any]) -> list[tuple[str, Any]]:
-    """The lines of GET /info; two more spaces stand before what belongs to the line above."""
+    """Return (label, value) pairs for a GET /info response. A leading space nests a label under the one above."""
     return [
         ("Containers", found.get("Containers", 0)),
         (" Running", found.get("ContainersRunning", 0)),

@@ -1,4 +1,4 @@
-"""`shoal inspect`: any object by its name or id."""
+"""Implements `shoal inspect`, which finds an object of any kind by name or ID."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _PATH_BUILDERS = {
     "secret": lambda name: object_path("secrets", name),
     "config": lambda name: object_path("configs", name),
 }
-_NOT_FOUND_STATUSES = (404, 400, 406, 503)  # answers of an endpoint that does not know the name, or is not in a swarm
+_NOT_FOUND_STATUSES = (404, 400, 406, 503)  # unknown name, or the node is not in a swarm
 
 
 @command(
@@ -42,7 +42,7 @@ def inspect(session: Session, form: str, sizes: bool, kind: str | None, names: t
 
 
 def _find_object(client: Client, name: str, kinds: list[str], sizes: bool) -> Any:
-    """The first object of that name; the last endpoint's refusal counts where only one was asked."""
+    """Return the first object with this name. If only one kind is searched, its error is raised unchanged."""
     for kind in kinds:
         query = {"size": True} if sizes and kind == "container" else {}
         try:

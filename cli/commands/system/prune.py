@@ -1,4 +1,4 @@
-"""`shoal system prune`."""
+"""Implements `shoal system prune`."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def _prune_requests(
     if volumes:
         steps.append(("Volumes", "/volumes/prune", filters))
     steps.append(("Images", "/images/prune", {**filters, "dangling": ["false" if everything else "true"]}))
-    if set(filters) <= {"until"}:  # results of builds have no labels
+    if set(filters) <= {"until"}:  # the build cache has no labels
         steps.append(("Caches", "/build/prune", filters))
     return steps
 

@@ -1,4 +1,4 @@
-"""`shoal who-uses`."""
+"""Implements `shoal who-uses`."""
 
 from __future__ import annotations
 
@@ -18,11 +18,14 @@ from cli.visible import escape_controls
 
 
 class ResourceKind(NamedTuple):
-    """`filter`: of lists, by which users are found; `there`: the path that knows whether there is such a thing."""
+    """Describes how to search for one kind of resource.
+
+    `filter` is the list filter that finds its consumers. `there` builds the API path that checks whether the resource exists.
+    """
 
     filter: str
     there: Callable[[str], str] | None = None
-    containers: bool = True  # may have one
+    containers: bool = True  # whether standalone containers can use it
 
 
 class ResourceConsumer(NamedTuple):
@@ -79,7 +82,7 @@ def who_uses(session: Session, thing: str, kind: str | None, form: str, quiet: b
 
 
 def _candidate_kinds(kind: str | None, thing: str) -> list[str]:
-    """What may be meant: a port is a number, "80/udp" or "8000-8010"."""
+    """Return the kinds that `thing` may refer to. A port is written as "80", "80/udp" or "8000-8010"."""
     if kind:
         return [kind]
     is_port = thing.partition("/")[0].replace("-", "").isdecimal()
@@ -87,7 +90,7 @@ def _candidate_kinds(kind: str | None, thing: str) -> list[str]:
 
 
 def _find_consumers(client: Client, kind: str, thing: str, here: str) -> Iterator[ResourceConsumer]:
-    """`here`: the name of the node that is asked."""
+    """Yield the services and standalone containers that use a resource. `here` is the name of the queried node."""
     wanted = {_KINDS[kind].filter: [thing]}
     used = f"{kind} {thing}"
     for service in _list_or_empty(client, "/services", filters=wanted):
@@ -103,7 +106,7 @@ def _find_consumers(client: Client, kind: str, thing: str, here: str) -> Iterato
 
 
 def _list_or_empty(client: Client, path: str, **query: Any) -> list[dict[str, Any]]:
-    """Nothing where the node is in no cluster, is no manager, or the daemon is Docker's."""
+    """List objects. Return [] if the node is not in a cluster or not a manager, or if the daemon is Docker's."""
     try:
         found = client.get(path, **query)
     except ApiError as error:

@@ -1,4 +1,4 @@
-"""`shoal version`."""
+"""Implements `shoal version`."""
 
 from __future__ import annotations
 

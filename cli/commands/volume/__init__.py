@@ -1,1 +1,1 @@
-"""Commands of `shoal volume`."""
+"""Implements the `shoal volume` commands, including backups and moves between nodes."""

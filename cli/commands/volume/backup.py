@@ -1,4 +1,4 @@
-"""`shoal volume backup`, `snapshots`, `restore` and `check`: volumes in restic repositories."""
+"""Implements `shoal volume backup`, `snapshots`, `restore` and `check`, which work on restic repositories."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def snapshots(session: Session, target: str, volume: str, form: str, on: str, ke
 
 
 def _resolve_node_id(session: Session, name: str) -> str:
-    """As backups have it. One that was removed is called by its id alone."""
+    """Resolve a node name to the ID that backups record. An unknown name is returned as is, since a removed node has only its ID."""
     try:
         return str(session.client.get(object_path("nodes", name))["ID"]) if name else ""
     except ApiError:

@@ -1,4 +1,4 @@
-"""`shoal volume`."""
+"""Implements `shoal volume create`, `ls`, `inspect`, `rm` and `prune`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from typing import Any
 
-CLUSTER_VOLUMES_PATH = "shoal/v1/cluster/volumes"  # those of all nodes
+CLUSTER_VOLUMES_PATH = "shoal/v1/cluster/volumes"
 
 
 @command(
@@ -82,7 +82,7 @@ CLUSTER_COLUMNS: Columns = {
 
 
 def _backup_status(volume: dict[str, Any]) -> Iterator[str]:
-    """ "6 hours ago", "now 40 % (began 2 minutes ago)"."""
+    """Yield the backup status, such as "6 hours ago" and the progress of a running backup."""
     if volume.get("BackedUp"):
         yield format_timestamp_age(volume["BackedUp"])
     if now := volume.get("Saving"):
@@ -90,13 +90,13 @@ def _backup_status(volume: dict[str, Any]) -> Iterator[str]:
 
 
 def _format_replica(copy: dict[str, str]) -> str:
-    """ "node2 (40 seconds ago)"."""
+    """Format a replica's status, such as "node2 (40 seconds ago)"."""
     state = [] if copy["State"] == "ready" else [copy["State"]]
     return f"{copy['Node']} ({', '.join([*state, format_timestamp_age(copy['Taken']) if copy['Taken'] else 'on its way'])})"
 
 
 def _volume_notes(volume: dict[str, Any]) -> Iterator[str]:
-    """What somebody should know."""
+    """Yield notes about a move in progress, data left on a former primary, and errors."""
     if volume.get("Moving"):
         yield f"moves to {volume['Moving']}"
     yield from (

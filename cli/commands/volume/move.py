@@ -1,4 +1,4 @@
-"""`shoal volume move`."""
+"""Implements `shoal volume move`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-POLL_INTERVAL = 0.5  # seconds between looks
+POLL_INTERVAL = 0.5  # seconds
 
 
 @command(usage="VOLUME NODE", examples=["shoal volume move shop_data node3"])

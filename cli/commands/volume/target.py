@@ -1,4 +1,4 @@
-"""`shoal volume target`: names for places of backups."""
+"""Implements `shoal volume target`, which manages named backup targets."""
 
 from __future__ import annotations
 

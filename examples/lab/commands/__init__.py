@@ -1,7 +1,9 @@
-"""`lab`: the command line. Each command finds the lab by --dir and --name and calls one method of hosts.py.
+"""Implements the `lab` command. Each subcommand finds the lab by --dir and --name and calls a method of `Lab` or `Host`.
 
-base.py has the global options and what the commands share; about.py commands about the whole lab and for looking into it, life.py
-those that stop and start hosts, wrong.py those that break things.
+* examples/lab/commands/base.py: global options and shared definitions
+* examples/lab/commands/about.py: creating, removing and inspecting the lab
+* examples/lab/commands/life.py: stopping and starting hosts
+* examples/lab/commands/wrong.py: fault injection
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ from examples.lab.layout import LabError
 
 
 def main() -> int:
-    """Exit codes: 0 done, 1 with a sentence where it could not be done, 2 for a wrong command line."""
+    """Run the command line. The exit code is 0 on success, 1 on failure, and 2 for a usage error."""
     try:
         root(prog_name="lab", standalone_mode=False)
     except (LabError, OSError) as error:

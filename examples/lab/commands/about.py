@@ -1,4 +1,4 @@
-"""Commands about the whole lab, and those for looking into its hosts."""
+"""Defines the commands that create, remove and inspect the lab and its hosts."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from examples.lab.links import Fault
 from examples.lab.scenario import Scenario, print_heading
 from examples.lab.vms import image
 
-_VM_TIMEOUT_FACTOR = 5.0  # how much longer things may take where processors are emulated
+_VM_TIMEOUT_FACTOR = 5.0  # timeout multiplier for emulated CPUs
 
 
 def _blueprint_options(command: Callable[..., None]) -> Callable[..., None]:
-    """The options that say what a new lab is made of."""
+    """Add the options that configure a new lab."""
     for option in (
         click.option(
             "--cache",
@@ -63,7 +63,7 @@ def _blueprint(
 
 
 def _create_lab(folder: Folder, blueprint: Blueprint, *, load: bool = True, form: bool) -> Lab:
-    """Raises LabError; a lab whose image or cluster fails stays up, to be looked at."""
+    """Create the lab. Raises LabError; if the image or the cluster fails, the lab stays up for inspection."""
     lab = Lab.up(folder, blueprint)
     if form:
         _cluster(lab).form()

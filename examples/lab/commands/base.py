@@ -1,4 +1,4 @@
-"""The command line's root, and what its commands share."""
+"""Defines the root command and what its subcommands share."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ PASSTHROUGH_SETTINGS = {"ignore_unknown_options": True, "allow_interspersed_args
 
 
 class CommandWithExamples(click.Command):
-    """A command whose help ends with its examples, as they are written."""
+    """A command whose help ends with its examples, printed verbatim."""
 
     def __init__(self, *args: Any, examples: str = "", **options: Any) -> None:
         super().__init__(*args, **options)
@@ -31,7 +31,7 @@ class RootGroup(click.Group):
     command_class = CommandWithExamples
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(self.commands)  # in the order in which they were added
+        return list(self.commands)  # in registration order
 
 
 @click.group(cls=RootGroup, context_settings={"help_option_names": ["-h", "--help"]})

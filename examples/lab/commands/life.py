@@ -1,4 +1,4 @@
-"""Commands that stop and start hosts and their daemons."""
+"""Defines the commands that stop and start hosts and their daemons."""
 
 from __future__ import annotations
 

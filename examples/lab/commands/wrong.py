@@ -1,4 +1,4 @@
-"""Commands that break links and disks, and mend them."""
+"""Defines the commands that inject and clear network and disk faults."""
 
 from __future__ import annotations
 

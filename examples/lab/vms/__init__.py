@@ -1,5 +1,6 @@
-"""Virtual machines as hosts of the lab: QEMU, Debian's cloud kernel with version 2 cgroups, a root file system of Debian packages.
+"""Runs lab hosts as QEMU virtual machines, with Debian's cloud kernel, cgroup v2 and a root file system of Debian packages.
 
-image.py builds what all machines boot from, once, into a cache; accelerator.py finds out how QEMU can run them; tree.py packs the
-project's tree for a start; machine.py is QEMU's command line, host.py the host that the lab sees. guest/ is what runs inside.
+image.py builds and caches the boot image, accelerator.py chooses between KVM and emulation, and tree.py packs the source tree for
+each boot. machine.py builds QEMU's command line, and host.py adapts a machine to the lab's `Host`. guest/ holds the files that
+run inside.
 """

@@ -1,6 +1,7 @@
-"""How QEMU runs the machines here: on the processor (KVM) where a guest really boots on it, else by translating (TCG).
+"""Chooses QEMU's accelerator: KVM if a guest actually boots with it, and otherwise emulation (TCG).
 
-That /dev/kvm is there says little: under some hypervisors every guest hangs. So one boot to the initramfs tells, once per image.
+The presence of /dev/kvm is not enough, because under some hypervisors every guest hangs. A test boot into the initramfs decides,
+once per image.
 """
 
 from __future__ import annotations
@@ -11,12 +12,12 @@ from pathlib import Path
 from examples.lab.vms.files import VmImage
 
 KVM = "kvm"
-TCG = "tcg,thread=multi,tb-size=96"  # MiB of translated code for each machine
-_PROBE_TIMEOUT = 10.0  # seconds; KVM needs one
+TCG = "tcg,thread=multi,tb-size=96"  # tb-size is MiB of translated code per machine
+_PROBE_TIMEOUT = 10.0  # seconds; KVM needs about one
 
 
 def choose_accelerator(image: VmImage) -> str:
-    """The value of QEMU's -accel."""
+    """Return the value for QEMU's -accel."""
     if not Path("/dev/kvm").exists():
         return TCG
     memory = image.folder / "accelerator"

@@ -1,4 +1,4 @@
-"""The files that virtual machines boot from."""
+"""Defines the files that virtual machines boot from."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 @dataclass(frozen=True)
 class VmImage:
-    """The files of a finished image."""
+    """The paths of a built image's files."""
 
     folder: Path
 
@@ -26,7 +26,7 @@ class VmImage:
 
     @property
     def key(self) -> Path:
-        """The SSH key of root in every machine."""
+        """The private SSH key for root on every machine."""
         return self.folder / "key"
 
     @property

@@ -1,4 +1,4 @@
-"""A process inside a virtual machine, which is to be had through a command in it only."""
+"""Represents a process in a virtual machine, which can be reached only by running commands there."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from examples.lab.processes import Process
 
 
 class GuestProcess(Process, frozen=True):
-    """`pid` is the machine's own number; `command` gives the command line that runs another one in the machine."""
+    """A process whose `pid` is valid inside the machine. `command` wraps a command line to run there."""
 
     command: Callable[..., list[str]] = msgspec.field(default=lambda *words: list(words))
 

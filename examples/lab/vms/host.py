@@ -1,7 +1,7 @@
-"""A virtual machine as a host of the lab: the same power switch, shell, API and daemons as a host of namespaces has.
+"""Adapts a virtual machine to the lab's `Host`, with the same power controls, shell, API and daemons as a namespace host.
 
-QEMU runs inside the rack's namespaces and in the host's group, so that frost, power cuts and the lab's end reach it as they reach any
-other host. What goes on inside the machine is done through one SSH connection, which lives in the rack too.
+QEMU runs in the rack's namespaces and the host's cgroup, so freezing, power cuts and lab shutdown affect it like any other host.
+Commands in the machine run over one shared SSH connection, which also lives in the rack.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from examples.lab.vms.machine import QemuMachine
 if TYPE_CHECKING:
     from examples.lab.hosts import Lab
 
-_DISABLE_FILE = "/run/shoald.off"  # init starts no shoald while it is there
+_DISABLE_FILE = "/run/shoald.off"  # init does not start shoald while this file exists
 _BALLAST = "/var/lib/shoal-lab-ballast"
 _BOOT_TIMEOUT = 120.0  # seconds
 
@@ -35,12 +35,12 @@ class VmHost(Host):
     def __init__(self, lab: Lab, address: HostAddress) -> None:
         super().__init__(lab, address)
         vms = lab.blueprint.vms
-        assert vms is not None  # else it would be another kind of host
+        assert vms is not None  # VmHost is used only in labs with `vms`
         self._image = VmImage(Path(vms.image))
         self._machine = QemuMachine(address, Path(vms.disks) / address.name, self._image, vms)
         self._socket = self.folder / "shoal.sock"
 
-    # What runs in it
+    # Running commands
 
     def _find_process(self, word: str) -> Process | None:
         if self.init is None or not self._machine.has_booted():
@@ -79,25 +79,25 @@ class VmHost(Host):
         return self._rack_command("ssh", "-F", "none", *options, *arguments)
 
     def _rack_command(self, *command: str) -> list[str]:
-        """The command line that runs `command` in the rack's namespaces, to end with it."""
+        """Return a command line that runs `command` in the rack's namespaces, so that it stops with the rack."""
         rack = self.lab.rack.require_init()
         return ["nsenter", f"--target={rack.pid}", "--mount", "--net", "--pid", "--", *command]
 
     def _forward_api_socket(self) -> None:
-        """Make the machine's API a socket on this side, where it is none yet."""
+        """Forward the machine's API socket to this side, unless that is already done."""
         if self._socket.exists():
             return
-        self.run("true")  # the connection that all others share
+        self.run("true")  # opens the shared SSH connection
         run(*self._ssh("-O", "forward", "-L", f"{self._socket}:{SOCKET}", f"root@{self.ip}"))
 
     def _disconnect(self) -> None:
-        """Forget the connection: the machine at its other end is gone."""
+        """Close the SSH connection, since the machine is no longer reachable."""
         if (self.folder / "ssh").exists():
             subprocess.run(self._ssh("-O", "exit", f"root@{self.ip}"), capture_output=True, check=False, timeout=30)
         for path in (self._socket, self.folder / "ssh"):
             path.unlink(missing_ok=True)
 
-    # Its life
+    # Lifecycle
 
     def boot(self) -> None:
         if self.init is not None:
@@ -134,7 +134,7 @@ class VmHost(Host):
             self.run("rm", "-f", _DISABLE_FILE)
 
     def wait(self, timeout: float = 240) -> None:
-        """A shoald that ends is started again by init: only its API tells. Raises LabError with the end of its log."""
+        """Wait until the API responds, ignoring exits because init restarts shoald. Raises LabError with the log's tail."""
 
         def is_up_or_exited() -> bool:
             return self.init is None or (self._machine.has_booted() and self.answers())
@@ -170,7 +170,7 @@ class VmHost(Host):
         super().freeze(part)
 
     def answers(self) -> bool:
-        """Whether its Docker API answers a ping within ten seconds: the machine may be slow."""
+        """Return whether the Docker API responds to a ping within ten seconds, since the machine may be slow."""
         try:
             self._forward_api_socket()
             with socket.socket(socket.AF_UNIX) as client:
@@ -181,7 +181,7 @@ class VmHost(Host):
         except (OSError, LabError):
             return False
 
-    # Its disk
+    # Disk
 
     def used(self) -> tuple[int, int]:
         if self.state() in ("off", "frozen"):

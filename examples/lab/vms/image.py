@@ -1,7 +1,7 @@
-"""What every virtual machine boots from: a kernel, an initramfs and a root file system, built from Debian packages into a cache.
+"""Builds and caches the kernel, initramfs and root file system of the virtual machines from Debian packages.
 
-The root file system has the packages of packaging/apt.txt, those of this lab, and the Python packages that Shoal needs, but not
-Shoal itself (tree.py). The cache's key is all that goes into it, so that a change of either builds it anew.
+The root file system has the packages of packaging/apt.txt, the lab's own, and Shoal's Python dependencies, but not Shoal itself
+(see tree.py). The cache key covers all inputs, so any change triggers a rebuild.
 """
 
 from __future__ import annotations
@@ -21,11 +21,12 @@ from examples.lab.vms.files import VmImage
 PROJECT = Path(__file__).resolve().parents[3]
 GUEST_FILES_DIR = Path(__file__).parent / "guest"
 CACHE = Path("/var/tmp/shoal-lab-vms")
-_SUITE = "bookworm"  # the Debian whose Python and crun Shoal is made for
+_SUITE = "bookworm"  # the release whose Python and crun Shoal targets
 _KERNEL = "linux-image-cloud-amd64"
 _PYTHON = "3.11"
 _DISK_SIZE = "4G"  # sparse
-_BAKED_FILES = ("initramfs", "inittab", "lab-start")  # what of guest/ lies in the image; the rest comes with the tree
+# files of guest/ in the image; the rest ships with the source tree
+_BAKED_FILES = ("initramfs", "inittab", "lab-start")
 _PACKAGES = (
     "apparmor", "busybox-static", "ca-certificates", "conntrack", "curl", "e2fsprogs", "iperf3", "iputils-ping", "kmod", "netbase",
     "nfs-common", "nfs-kernel-server", "openssh-server", "python3", "tcpdump",
@@ -36,30 +37,30 @@ _TOOLS |= {"qemu-system-x86_64": "qemu-system-x86"}
 
 
 def prepare_vms(cache: Path, name: str, *, memory: int = 320, cpus: int = 1) -> VmConfig:
-    """What a lab called `name` needs for its virtual machines; builds the image where the cache has none. Raises LabError."""
+    """Return the VM configuration for the lab `name`, building the image if it is not cached. Raises LabError."""
     image, disks = ensure_image(cache), cache.absolute() / f"lab-{name}"
     own = VmImage(disks / "image")
     shutil.rmtree(disks, ignore_errors=True)
-    shutil.copytree(image.folder, own.folder, copy_function=os.link)  # it stays when the cache gets a newer one
+    shutil.copytree(image.folder, own.folder, copy_function=os.link)  # survives a newer image in the cache
     return VmConfig(
         image=str(own.folder), disks=str(disks), accelerator=choose_accelerator(image), memory=memory, cpus=cpus
     )
 
 
 def missing_packages() -> list[str]:
-    """Debian packages without which no machine can be built or started."""
+    """Return the missing Debian packages that are required to build or start a machine."""
     path = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
     return sorted({package for tool, package in _TOOLS.items() if shutil.which(tool, path=path) is None})
 
 
 def find_cached_image(cache: Path = CACHE) -> VmImage | None:
-    """The image for this tree where the cache has it."""
+    """Return the cached image for this source tree, if there is one."""
     image = VmImage(cache / f"image-{_fingerprint()}")
     return image if image.folder.is_dir() else None
 
 
 def ensure_image(cache: Path = CACHE) -> VmImage:
-    """The image, built where the cache has none (about two minutes); older ones are removed. Raises LabError."""
+    """Return the image. If it is not cached, remove older ones and build it, in about two minutes. Raises LabError."""
     if image := find_cached_image(cache):
         return image
     if packages := missing_packages():
@@ -104,7 +105,7 @@ def _build_image(image: VmImage, tree: Path) -> None:
 
 
 def add_kernel(image: VmImage, tree: Path) -> None:
-    """The newest of the tree's release. Unpacked, not installed: its scripts would build an initramfs of their own."""
+    """Add the release's newest kernel. It is unpacked rather than installed, since its scripts would build their own initramfs."""
     inside = ["chroot", str(tree)]
     lines = run(*inside, "apt-cache", "depends", _KERNEL).splitlines()
     package = next(line.split()[1] for line in lines if line.strip().startswith("Depends: linux-image"))
@@ -141,16 +142,16 @@ def _write_initramfs(image: VmImage, tree: Path, modules: list[str]) -> None:
 
 
 def _add_python(tree: Path) -> None:
-    """Shoal's dependencies, as wheels for the guest's Python, compiled once: the machines' processors are slow."""
+    """Install Shoal's dependencies as wheels for the guest's Python, and precompile them because the machines are slow."""
     wheel = ["--only-binary=:all:", f"--python-version={_PYTHON}", "--implementation=cp"]
     pip = [str(PROJECT / ".venv/bin/pip"), "install", "--quiet", "--disable-pip-version-check"]
     run(*pip, *wheel, "--target", str(tree / "opt/site"), *_dependencies(), timeout=600)
-    (tree / "usr/lib/python3/dist-packages/lab.pth").write_text("/opt/site\n")  # children run isolated from PYTHONPATH
+    (tree / "usr/lib/python3/dist-packages/lab.pth").write_text("/opt/site\n")  # child processes ignore PYTHONPATH
     run("chroot", str(tree), "python3", "-m", "compileall", "-q", "/opt/site", timeout=600)
 
 
 def add_ssh_keys(image: VmImage, tree: Path) -> None:
-    """For SSH, both ways."""
+    """Generate the SSH client key and host key."""
     run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "lab", "-f", str(image.key))
     ssh = tree / "etc/ssh"
     for other in ssh.glob("ssh_host_*"):

@@ -1,4 +1,4 @@
-"""The project's tree as a small read-only disk, made at every start: machines run what the working tree has now."""
+"""Packs the source tree into a small read-only disk at every boot, so that machines run the current working tree."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ _DISK_SIZE = "32M"
 
 
 def pack(disk: Path, hosts: str) -> None:
-    """Write the disk; `hosts` are lines for /etc/hosts.
+    """Write the disk. `hosts` holds lines for /etc/hosts.
 
-    Modules are compiled here, as the machines' processors are slow (in vain where the Pythons differ).
+    Modules are precompiled because the machines are slow. That has no effect if the Python versions differ.
     """
     with tempfile.TemporaryDirectory(prefix="shoal-tree-") as folder:
         tree = Path(folder)

@@ -1,10 +1,10 @@
-"""The Raft algorithm as a pure state machine, after Ongaro's thesis and etcd-io/raft: no I/O, clock or random of its own.
+"""Implements Raft as a pure state machine with no I/O, clock or randomness, following Ongaro's thesis and etcd-io/raft.
 
-    tick(), step(message), propose(data), read(ticket), change(config), transfer(to)   go in;
-    ready() -> Ready: what to send, persist and apply                                  comes out;
-    persisted(ready)                                                                   closes the circle.
+    inputs:           tick, step, propose, read, change_config, transfer_leadership
+    output:           ready() -> Ready, which lists what to send, persist and apply
+    acknowledgment:   mark_persisted(ready)
 
-Files, sockets, time and what the entries mean belong to the driver around it (manager/raft/node.py).
+The driver (manager/raft/node.py) handles files, sockets, time and the contents of entries.
 """
 
 from manager.raft.core.core import Core

@@ -1,4 +1,4 @@
-"""One member of the group: inputs are dispatched by term and kind to the rules, outputs collected into a Ready."""
+"""Implements one Raft member: dispatches inputs by term and message type, and collects outputs into a `Ready`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from manager.raft.core.types import Config, EntryKind, HardState, PersistedState
 
 
 class Core:
-    """`id` is this member's; `rng` spreads the election timeouts. Reading attributes of `state` is allowed to all."""
+    """The Raft state machine of member `id`. `rng` randomizes election timeouts. Callers may read the attributes of `state`."""
 
     def __init__(self, id: str, durable: PersistedState, rng: Random, settings: Settings = Settings()) -> None:  # noqa: B008 (immutable)
         self.state = State(id, durable, rng, settings)
@@ -29,22 +29,24 @@ class Core:
             election.tick(self.state)
 
     def campaign(self) -> None:
-        """Stand for election now, not only when patience is over."""
+        """Start an election without waiting for the election timeout."""
         if self.state.role is not Role.LEADER:
             election.campaign(self.state)
 
     def report_disconnect(self, of: str) -> None:
-        """The line to `of` broke, as it does when a process dies: if it led, do not wait for it as long as for a silent one."""
+        """Report that the connection to `of` broke, as it does when a process dies. If that was the leader, an election starts sooner."""
         election.on_disconnect(self.state, of)
 
     def step(self, message: m.Message) -> None:
-        """Take in a message, in whatever order, however often, however late."""
+        """Process a message. Messages may be reordered, duplicated or delayed."""
         if not self._should_ignore_sender(message) and self._check_term(message):
             _HANDLERS[type(message)](self.state, message)
 
     def propose(self, data: Sequence[bytes]) -> int:
-        """Append entries. Returns the index of the first where this member leads; 0 where they were passed on to the
-        leader; -1 where there is none, or it hands over just now."""
+        """Propose entries and return the index of the first one if this member is the leader.
+
+        Return 0 if they were forwarded to the leader, and -1 if there is no leader or a leadership transfer is in progress.
+        """
         state = self.state
         if state.role is Role.LEADER and not state.transferee:
             first = state.log.last + 1
@@ -56,12 +58,14 @@ class Core:
         return 0
 
     def read(self, ticket: int) -> bool:
-        """Ask for the index from which reads are current; the answer comes in Ready.reads, or never."""
+        """Request a read index for a linearizable read. The result appears in `Ready.reads`, unless the request is lost."""
         return reads.request_read_index(self.state, self.state.id, ticket)
 
     def change_config(self, config: Config) -> bool:
-        """As leader: propose a configuration one voter away from the present one. False where it may not be done now:
-        another change is still on its way, or nothing of this leader's term is committed yet."""
+        """Propose a configuration that differs by at most one voter. Leader only.
+
+        Return False if another change is pending or no entry of this term is committed yet.
+        """
         state = self.state
         if state.role is not Role.LEADER or state.transferee or not config.is_one_step_from(state.config):
             return False
@@ -71,28 +75,28 @@ class Core:
         return True
 
     def transfer_leadership(self, to: str) -> bool:
-        """As leader: hand over to `to` once it holds the whole log. Given up after an election timeout."""
+        """Transfer leadership to `to` once its log is complete. Leader only; abandoned after one election timeout."""
         return election.start_transfer(self.state, to)
 
     def report_snapshot_progress(self, to: str) -> None:
-        """The snapshot for `to` is still being sent: do not take it for lost."""
+        """Report that the snapshot for `to` is still being sent, so that it is not considered lost."""
         if (progress := self.state.progress.get(to)) is not None:
             progress.heartbeats_since_snapshot = 0
 
     def report_snapshot_failure(self, to: str) -> None:
-        """The snapshot for `to` did not arrive: find out anew what it lacks."""
+        """Report that the snapshot for `to` was not delivered, so that the follower is probed again."""
         progress = self.state.progress.get(to)
         if progress is not None and progress.flow is FlowState.SNAPSHOT:
             progress.become_probe()
 
     def compact(self, snapshot: Snapshot, keep: int) -> None:
-        """`snapshot` (without data) is durable: forget the log up to it, but for the newest `keep` entries."""
+        """Discard the entries that the durable `snapshot` covers, except for the newest `keep`."""
         self.state.log.compact(snapshot, keep)
 
     # -- outputs
 
     def ready(self) -> Ready | None:
-        """Everything to do since the last Ready; None where there is nothing. Each must be carried out, in order."""
+        """Return the work accumulated since the last `Ready`, or None. The caller must process every `Ready`, in order."""
         state = self.state
         if state.role is Role.LEADER:
             replication.flush(state)
@@ -120,7 +124,7 @@ class Core:
         return ready
 
     def mark_persisted(self, ready: Ready) -> None:
-        """What `ready` asked to write is durable."""
+        """Report that the writes requested by `ready` are durable."""
         if ready.must_persist:
             self._persisted_state = ready.hard_state
         if ready.entries:
@@ -130,7 +134,7 @@ class Core:
         if self.state.role is Role.LEADER:
             replication.maybe_commit(self.state)
 
-    # -- inside
+    # -- internals
 
     def _hard_state(self) -> HardState:
         return HardState(self.state.term, self.state.vote, self.state.log.commit)
@@ -143,16 +147,16 @@ class Core:
         return any(entry.kind is EntryKind.CONFIG for entry in log.slice(log.commit + 1, log.last + 1))
 
     def _should_ignore_sender(self, message: m.Message) -> bool:
-        """Whether it comes from no member, while a leader is heard: so a former member moves nothing.
+        """Return whether to ignore a non-member's message, so that a removed member cannot disrupt an active leader.
 
-        Without a leader this one may be new, or so far behind that it does not know who belongs to the group by now.
+        Without an active leader, the message is accepted: this member may be new or have an outdated configuration.
         """
         state = self.state
         known = (state.id, state.leader, *state.config.voters, *state.config.learners)
         return message.sender not in known and election.has_leader_lease(state)
 
     def _check_term(self, message: m.Message) -> bool:
-        """Bring this member's term up to the message's; False where the message is out of date or not to be heeded."""
+        """Advance to the message's term if necessary. Return False if the message is stale or must be ignored."""
         if message.term > self.state.term:
             return self._handle_higher_term(message)
         if message.term < self.state.term:
@@ -175,7 +179,7 @@ class Core:
         return True
 
     def _handle_lower_term(self, message: m.Message) -> None:
-        """Tell who is behind. A leader that lost its quorum, or a member that was cut off, learns the term this way."""
+        """Reject a stale message with the current term, which is how a deposed leader or a partitioned member learns it."""
         state = self.state
         if isinstance(message, m.Append | m.Heartbeat | m.InstallSnapshot):
             state.send(m.AppendReply(state.id, message.sender, state.term, 0, rejected=True))

@@ -1,4 +1,4 @@
-"""Who leads: pre-votes, votes, the lease that protects a living leader, hand-over (thesis chapters 3, 4.2.3, 9.6, 3.10)."""
+"""Implements leader election: votes, the leader lease, pre-vote and leadership transfer (thesis sections 3, 4.2.3, 9.6 and 3.10)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from manager.raft.core.state import Role, State
 
 
 def tick(state: State) -> None:
-    """As follower or candidate: stand for election when no leader was heard of for long enough."""
+    """Advance the timer of a follower or candidate, and campaign when the election timeout expires."""
     state.elapsed += 1
     if state.elapsed >= state.election_timeout:
         state.reset_election_timer()
@@ -15,7 +15,10 @@ def tick(state: State) -> None:
 
 
 def on_disconnect(state: State, of: str) -> None:
-    """Void its lease and stand soon, unless it is heard of again; one after the other, so that votes are not split."""
+    """Expire a disconnected leader's lease and schedule an early election, staggered by rank to avoid split votes.
+
+    A new message from the leader resets the timer.
+    """
     if state.role is Role.FOLLOWER and state.leader == of and state.id in state.config.voters:
         rank = sorted(state.config.voters - {of}).index(state.id)
         state.elapsed = state.settings.election
@@ -23,7 +26,7 @@ def on_disconnect(state: State, of: str) -> None:
 
 
 def campaign(state: State) -> None:
-    """Ask first whether an election could be won."""
+    """Start the pre-vote phase, which checks whether an election could be won."""
     if state.id not in state.config.voters:
         return
     state.become_pre_candidate()
@@ -36,18 +39,18 @@ def _start_election(state: State, *, forced: bool = False) -> None:
     state.become_candidate(forced=forced)
     for peer in _other_voters(state):
         state.send(Vote(state.id, peer, state.term, state.log.last, state.log.last_term, forced))
-    # Its own vote counts once it is on disk, like everybody's.
+    # Like any other vote, the candidate's own counts only once it is durable.
     state.send(VoteReply(state.id, state.id, state.term, granted=True))
 
 
 def has_leader_lease(state: State) -> bool:
-    """True while a leader is known and was heard of within the shortest election timeout."""
+    """Return whether the leader made contact within the minimum election timeout."""
     return bool(state.leader) and state.elapsed < state.settings.election
 
 
 def on_pre_vote(state: State, message: PreVote) -> None:
     granted = message.term > state.term and state.log.is_up_to_date(message.last_index, message.last_term)
-    # A refusal carries this member's own term, so that one who is behind learns of it.
+    # A rejection carries this member's term, so that a stale sender learns it.
     term = message.term if granted else state.term
     state.send(VoteReply(state.id, message.sender, term, granted, pre=True))
 
@@ -80,14 +83,14 @@ def _record_vote(state: State, voter: str, *, granted: bool) -> None:
 
 
 def broadcast_heartbeat(state: State) -> None:
-    """As leader: say so to all, with what each may commit and the newest read that wants a quorum's word."""
+    """Send each follower a heartbeat with its commit index and the newest read that awaits confirmation."""
     for peer, progress in state.progress.items():
         commit = min(progress.match, state.log.commit)
         state.send(Heartbeat(state.id, peer, state.term, commit, state.read_number))
 
 
 def start_transfer(state: State, to: str) -> bool:
-    """Hand leadership to a voter once it holds the whole log; proposals are refused meanwhile. False where it cannot be."""
+    """Transfer leadership to a voter once its log is complete, rejecting proposals until then. Return False if that is impossible."""
     if state.role is not Role.LEADER or to == state.id or to not in state.config.voters:
         return False
     state.transferee = to

@@ -1,6 +1,6 @@
-"""The log in memory: entries behind the compacted part, and how far they are stable, committed and handed out.
+"""Holds the uncompacted part of the Raft log in memory, and tracks how far it is stable, committed and delivered.
 
-Indices are absolute and start at 1. Disk and network belong to others; `stable` is only what they reported.
+Indices are absolute and start at 1. This module does no I/O: `stable` is the last index that the driver reported as durable.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from manager.raft.core.types import Entry, Snapshot
 
 
 class EntryLog:
-    """`offset` is the index before the first entry kept; entries up to it live only in the snapshot."""
+    """Stores the entries after index `offset`. Earlier entries exist only in the snapshot."""
 
     def __init__(self, snapshot: Snapshot, entries: Sequence[Entry]) -> None:
         self.snapshot = _without_data(snapshot)
@@ -21,7 +21,7 @@ class EntryLog:
         self.stable = self.last
         self._truncated_after = -1
         self.commit = snapshot.index
-        self.delivered = snapshot.index  # committed entries up to here have left in a Ready
+        self.delivered = snapshot.index  # last committed index included in a Ready
 
     @property
     def last(self) -> int:
@@ -32,22 +32,22 @@ class EntryLog:
         return self._entries[-1].term if self._entries else self._offset_term
 
     def term(self, index: int) -> int:
-        """The term of the entry at `index`, -1 where it is compacted away or not there yet."""
+        """Return the term of the entry at `index`, or -1 if it is compacted or does not exist yet."""
         place = index - self.offset - 1
         if 0 <= place < len(self._entries):
             return self._entries[place].term
         return self._offset_term if place == -1 else -1
 
     def slice(self, start: int, end: int) -> list[Entry]:
-        """Entries from `start` to before `end`; `start` must not be compacted away."""
+        """Return the entries in [start, end). `start` must not be compacted."""
         return self._entries[start - self.offset - 1 : end - self.offset - 1]
 
     def unstable(self) -> list[Entry]:
-        """Those that are not on the disk yet."""
+        """Return the entries that are not yet on disk."""
         return self._entries[self.stable - self.offset :]
 
     def batch(self, start: int, limit: int) -> list[Entry]:
-        """Entries from `start` on, at least one, as long as their data stays within `limit` bytes."""
+        """Return entries from `start` with up to `limit` bytes of data. The first entry is included regardless of its size."""
         size, end = 0, start
         for entry in self._entries[start - self.offset - 1 :]:
             size += len(entry.data)
@@ -57,15 +57,14 @@ class EntryLog:
         return self.slice(start, end)
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
-        """True where a log that ends so is at least as complete as this one."""
+        """Return whether a log with the given last entry is at least as up to date as this one."""
         return (last_term, last_index) >= (self.last_term, self.last)
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Add entries right behind the last."""
         self._entries.extend(entries)
 
     def merge(self, entries: Sequence[Entry]) -> None:
-        """Take a leader's entries in. What matches stays; the log is cut only at the first entry that conflicts."""
+        """Merge entries from the leader, truncating the log only at the first conflict."""
         for number, entry in enumerate(entries):
             if self.term(entry.index) != entry.term and entry.index > self.offset:
                 self._truncate_from(entry.index)
@@ -73,13 +72,12 @@ class EntryLog:
                 return
 
     def drop_uncommitted(self) -> None:
-        """Forget all behind the commit index."""
         if self.last > self.commit:
             self._truncate_from(self.commit + 1)
             self._truncated_after = self.commit
 
     def take_truncation(self) -> int:
-        """The index behind which the disk has to forget what it has, too; -1 where nothing was dropped since."""
+        """Return and clear the index after which the on-disk log must be truncated, or -1 if nothing was dropped."""
         dropped, self._truncated_after = self._truncated_after, -1
         return dropped
 
@@ -90,14 +88,14 @@ class EntryLog:
             self.stable = min(self.stable, index - 1)
 
     def find_match_hint(self, index: int, term: int) -> int:
-        """The highest index up to `index` at which a log whose entry there has `term` may still agree with this one."""
+        """Return the highest index, at most `index`, at which this log may match a log that has `term` at `index`."""
         index = min(index, self.last)
         while index > self.offset and self.term(index) > term:
             index -= 1
         return index
 
     def commit_to(self, index: int) -> bool:
-        """Raise the commit index; True where that moved it."""
+        """Advance the commit index and return whether it changed."""
         if index <= self.commit:
             return False
         assert index <= self.last, f"commit {index} lies behind the last entry {self.last}"
@@ -105,12 +103,12 @@ class EntryLog:
         return True
 
     def stable_to(self, index: int, term: int) -> None:
-        """The entry at `index`, if it is still the one of `term`, and all before it are on disk."""
+        """Mark the entries up to `index` as durable, provided that the entry at `index` still has `term`."""
         if self.term(index) == term:
             self.stable = max(self.stable, index)
 
     def take_committed(self) -> list[Entry]:
-        """Committed entries on this disk that were not handed out yet; they count as handed out now."""
+        """Return the committed, durable entries that have not been delivered yet, and mark them as delivered."""
         end = min(self.commit, self.stable)
         if end <= self.delivered:
             return []
@@ -119,7 +117,7 @@ class EntryLog:
         return found
 
     def compact(self, snapshot: Snapshot, keep: int) -> None:
-        """`snapshot` is durable: forget entries up to its index, except the newest `keep` for slow followers."""
+        """Discard the entries that the durable `snapshot` covers, except for the newest `keep`, which slow followers may need."""
         self.snapshot = _without_data(snapshot)
         cut = min(snapshot.index - keep, self.stable)
         if cut > self.offset:
@@ -128,7 +126,7 @@ class EntryLog:
             self.offset, self._offset_term = cut, term
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Start anew behind a leader's snapshot."""
+        """Replace the log with a snapshot from the leader."""
         self.snapshot = _without_data(snapshot)
         self.offset, self._offset_term = snapshot.index, snapshot.term
         self._entries = []
@@ -136,5 +134,5 @@ class EntryLog:
 
 
 def _without_data(snapshot: Snapshot) -> Snapshot:
-    """Without the data, which would stay in memory for nothing."""
+    """Drop the snapshot's data to save memory."""
     return Snapshot(snapshot.index, snapshot.term, snapshot.config)

@@ -1,6 +1,6 @@
-"""What members say to one another. `term` is the sender's, except in pre-votes, where it is the term that would come.
+"""Defines the messages between Raft members. `term` is the sender's term, except in pre-votes, where it is the proposed term.
 
-A message marked `after_persist` speaks of durable state: it leaves only once the Ready that it is in is on disk.
+A message marked `after_persist` depends on durable state, so it is sent only after its `Ready` has been written to disk.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ class Base(msgspec.Struct, frozen=True, tag=True, array_like=True):
 
 
 class PreVote(Base, frozen=True):
-    """Would you vote for me? Changes nothing, so that a member cut off from the rest does not drive the terms up."""
+    """Polls for a vote without changing any state, so that a partitioned member cannot inflate the term."""
 
     last_index: int
     last_term: int
 
 
 class Vote(Base, frozen=True):
-    """`forced`: the leader itself asked for this election, so its lease does not count."""
+    """Requests a vote. `forced` marks an election that the leader requested, which overrides its lease."""
 
     last_index: int
     last_term: int
@@ -45,7 +45,7 @@ class VoteReply(Base, frozen=True):
 
 
 class Append(Base, frozen=True):
-    """Entries that follow the one at `index`, which has `log_term`."""
+    """Carries the entries that follow the entry at `index`, whose term is `log_term`."""
 
     index: int
     log_term: int
@@ -54,8 +54,10 @@ class Append(Base, frozen=True):
 
 
 class AppendReply(Base, frozen=True):
-    """Accepted: the log matches up to `index`. Rejected: the append after `index` was refused; the two logs may still
-    agree at `hint`, where the sender's has `hint_term`."""
+    """Confirms that the log matches up to `index`, or rejects the append after `index`.
+
+    After a rejection, the logs may still match at `hint`, where the sender's entry has `hint_term`.
+    """
 
     index: int
     rejected: bool = False
@@ -66,7 +68,7 @@ class AppendReply(Base, frozen=True):
 
 
 class Heartbeat(Base, frozen=True):
-    """`commit` is no higher than what the receiver is known to hold; `read` is the newest read that wants confirming."""
+    """Asserts leadership. `commit` never exceeds the receiver's match index, and `read` is the newest read that awaits confirmation."""
 
     commit: int
     read: int = 0
@@ -83,17 +85,17 @@ class InstallSnapshot(Base, frozen=True):
 
 
 class TimeoutNow(Base, frozen=True):
-    """The leader hands over: stand for election at once."""
+    """Instructs the target of a leadership transfer to start an election immediately."""
 
 
 class Propose(Base, frozen=True):
-    """A follower passes proposals on to the leader."""
+    """Forwards a follower's proposals to the leader."""
 
     data: list[bytes]
 
 
 class ReadRequest(Base, frozen=True):
-    """A follower asks for the index from which its reads are current; `ticket` is its own number for them."""
+    """Requests a read index from the leader. `ticket` is the follower's request ID."""
 
     ticket: int
 

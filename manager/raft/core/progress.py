@@ -1,4 +1,4 @@
-"""What a leader knows of one follower, and how much it may send it: probe first, then stream within a window."""
+"""Tracks a follower's replication progress and flow control: the leader probes first, then streams within a window."""
 
 from __future__ import annotations
 
@@ -7,25 +7,25 @@ from enum import Enum
 
 
 class FlowState(Enum):
-    PROBE = "probe"  # unknown where the logs agree: one append at a time
-    STREAM = "stream"  # they agree: appends follow one another without waiting
-    SNAPSHOT = "snapshot"  # too far behind: a snapshot is under way
+    PROBE = "probe"  # match point unknown: one append at a time
+    STREAM = "stream"  # logs match: appends are pipelined
+    SNAPSHOT = "snapshot"  # too far behind: a snapshot is being sent
 
 
 class Progress:
-    """`match`: known to be on the follower's disk. `next`: the first index not sent yet."""
+    """Tracks one follower. `match` is the last index known to be on its disk, and `next` is the first index not yet sent."""
 
     def __init__(self, next: int, window: int) -> None:
         self.match = 0
         self.next = next
         self.flow = FlowState.PROBE
-        self.active = True  # heard of since the last check of the quorum
+        self.active = True  # responded since the last quorum check
         self.sent_commit = -1
-        self.pending_snapshot = 0  # index of the one under way
-        self.heartbeats_since_snapshot = 0  # heartbeats answered since that left
+        self.pending_snapshot = 0  # index of the snapshot in flight
+        self.heartbeats_since_snapshot = 0
         self._probe_sent = False
         self._window = window
-        self._in_flight: deque[int] = deque()  # last index of each append that is not acknowledged
+        self._in_flight: deque[int] = deque()  # last index of each unacknowledged append
 
     @property
     def is_paused(self) -> bool:
@@ -34,7 +34,7 @@ class Progress:
         return self.flow is FlowState.SNAPSHOT or len(self._in_flight) >= self._window
 
     def record_sent(self, last: int, count: int) -> None:
-        """An append of `count` entries up to `last` left."""
+        """Record that an append of `count` entries ending at `last` was sent."""
         if self.flow is FlowState.PROBE:
             self._probe_sent = True
         elif count:
@@ -42,7 +42,7 @@ class Progress:
             self._in_flight.append(last)
 
     def acknowledge(self, index: int) -> bool:
-        """The follower holds everything up to `index`; True where that is news."""
+        """Record that the follower has all entries up to `index`. Return whether `match` advanced."""
         news = index > self.match
         self.match = max(self.match, index)
         self.next = max(self.next, index + 1)
@@ -54,7 +54,7 @@ class Progress:
         return news
 
     def reject(self, refused: int, agreed: int) -> bool:
-        """The append after `refused` did not fit; the logs may agree at `agreed`. False where the refusal is an old one."""
+        """Handle a rejected append after index `refused`, where the logs may match at `agreed`. Return False if the rejection is stale."""
         if self.flow is FlowState.STREAM:
             if refused <= self.match:
                 return False
@@ -73,12 +73,12 @@ class Progress:
         self.heartbeats_since_snapshot = 0
 
     def become_probe(self) -> None:
-        """Find out anew where the logs agree."""
+        """Resume probing for the point at which the logs match."""
         self._set_flow(FlowState.PROBE)
         self.next = self.match + 1
 
     def record_heartbeat_reply(self) -> None:
-        """A heartbeat was answered: whatever was lost before it may be sent again."""
+        """Record a heartbeat reply and unpause, so that lost appends can be resent."""
         self.active = True
         self._probe_sent = False
         if len(self._in_flight) >= self._window:

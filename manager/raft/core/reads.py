@@ -1,5 +1,6 @@
-"""Linearizable reads without a log entry (thesis 6.4): a quorum confirms that the leader still leads, then everything
-committed at the time of asking is current. No clock is trusted.
+"""Implements linearizable reads with ReadIndex (thesis section 6.4), which needs neither a log entry nor a clock.
+
+The leader records its commit index and then confirms its leadership with a quorum. A read is current once that index is applied.
 """
 
 from __future__ import annotations
@@ -10,12 +11,12 @@ from manager.raft.core.state import PendingRead, ReadState, Role, State
 
 
 def request_read_index(state: State, origin: str, ticket: int) -> bool:
-    """Ask for the index from which reads are current; False where no leader is known to ask."""
+    """Request a read index. Return False if no leader is known."""
     if state.role is Role.LEADER:
         if state.log.term(state.log.commit) == state.term:
             _start_read(state, origin, ticket)
         else:
-            # Until its first commit a new leader does not know what is committed.
+            # A new leader does not know the commit index until it commits an entry in its term.
             state.deferred_reads.append((origin, ticket))
         return True
     if state.leader and origin == state.id:
@@ -38,7 +39,7 @@ def _start_read(state: State, origin: str, ticket: int) -> None:
 
 
 def record_read_ack(state: State, member: str, number: int) -> None:
-    """`member` answered a heartbeat that asked about all reads up to `number`."""
+    """Record that `member` acknowledged a heartbeat covering all reads up to `number`."""
     for pending in state.pending_reads:
         if pending.number <= number:
             pending.confirmed.add(member)

@@ -1,5 +1,5 @@
-"""How entries reach the others: pipelined appends within a window, heartbeats, snapshots, commit by quorum (thesis 3.5,
-7, 10.2), and how a follower takes them in.
+"""Implements log replication on the leader and the followers: pipelined appends, heartbeats, snapshots and quorum commit (thesis
+sections 3.5, 7 and 10.2).
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from manager.raft.core.types import Snapshot
 
 
 def tick(state: State) -> None:
-    """As leader: heartbeats, and stepping down where no quorum answered for an election timeout."""
+    """Advance the leader's timers: send heartbeats, and step down if no quorum responded within an election timeout."""
     state.elapsed += 1
     if state.elapsed >= state.settings.election:
         state.elapsed = 0
@@ -36,12 +36,12 @@ def _check_quorum(state: State) -> None:
 
 
 def flush(state: State) -> None:
-    """Send every follower what it lacks, as far as its window allows. A leader that was removed leaves after that."""
+    """Send each follower its missing entries, as far as its window allows. A leader that was removed then steps down."""
     for peer, progress in state.progress.items():
         while not progress.is_paused and _needs_append(state, progress):
             _send_append(state, peer, progress)
     if state.id not in state.config.voters:
-        # Nobody else could have committed its last entries: with them it would refuse its vote to whoever must lead now.
+        # The uncommitted tail cannot have been committed elsewhere, and would make this member deny its vote to the next leader.
         state.log.drop_uncommitted()
         state.become_follower(state.term, "")
 
@@ -84,13 +84,13 @@ def on_heartbeat_reply(state: State, message: HeartbeatReply) -> None:
         if progress.heartbeats_since_snapshot > state.settings.snapshot_patience:
             progress.become_probe()
     elif progress.match < state.log.last and not progress.is_paused:
-        # Something sent before may be lost: an append at the end of what was sent makes the follower say so.
+        # An earlier append may have been lost. If so, the follower rejects this one.
         _send_append(state, message.sender, progress)
     reads.record_read_ack(state, message.sender, message.read)
 
 
 def maybe_commit(state: State) -> None:
-    """Commit what a quorum holds, if it is of this term (thesis 3.6.2)."""
+    """Commit the highest index that a quorum has stored, if it belongs to this term (thesis section 3.6.2)."""
     held = {peer: progress.match for peer, progress in state.progress.items()}
     held[state.id] = state.log.stable
     matches = sorted((held.get(voter, 0) for voter in state.config.voters), reverse=True)
@@ -114,7 +114,7 @@ def on_append(state: State, message: Append) -> None:
     log = state.log
     last = message.index + len(message.entries)
     if message.index < log.commit:
-        # What is committed here matches for sure; the part beyond it comes again.
+        # The committed prefix is known to match. The leader resends the rest.
         state.send(AppendReply(state.id, message.sender, state.term, log.commit))
     elif log.term(message.index) == message.log_term:
         log.merge(message.entries)
@@ -140,7 +140,7 @@ def on_snapshot(state: State, message: InstallSnapshot) -> None:
 
 
 def _restore_snapshot(state: State, snapshot: Snapshot) -> bool:
-    """Take the snapshot over, unless the log has all of it: then only the commit index moves."""
+    """Install the snapshot and return True. If the log already covers it, only advance the commit index."""
     if snapshot.index <= state.log.commit:
         return False
     if state.log.term(snapshot.index) == snapshot.term:

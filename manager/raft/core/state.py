@@ -1,5 +1,6 @@
-"""What one member holds in memory, the moves between its roles, and the outbox. The rules that use it are in
-election.py, replication.py, reads.py and membership.py; core.py brings them together.
+"""Holds a Raft member's in-memory state, role transitions and outbox.
+
+The protocol rules are in the election, replication and reads modules, and `Core` combines them.
 """
 
 from __future__ import annotations
@@ -24,28 +25,32 @@ class Role(Enum):
 
 
 class Settings(msgspec.Struct, frozen=True):
-    """Times in ticks. A leader keeps at most `window` appends of about `batch` bytes unanswered per follower."""
+    """Configures the core, with times in ticks. Each follower has at most `window` unacknowledged appends of about `batch` bytes."""
 
     election: int = 10
-    heartbeat: int = 3  # two may be lost before the others stand for election
+    heartbeat: int = 3  # two can be lost without triggering an election
     batch: int = 1 << 20
     window: int = 64
-    snapshot_patience: int = 33  # heartbeats that a follower may answer before a snapshot sent to it counts as lost
+    snapshot_patience: int = 33  # heartbeat replies before a sent snapshot counts as lost
 
 
 class ReadState(msgspec.Struct, frozen=True):
-    """Reads under `ticket` are current once the entry at `index` is applied."""
+    """Indicates that the reads under `ticket` are current once the entry at `index` is applied."""
 
     ticket: int
     index: int
 
 
 class Ready(msgspec.Struct, frozen=True):
-    """What the driver does next, in this order: send `messages`; write `snapshot`, `hard_state` and `entries` durably, as
-    one, where `must_persist`; hand the snapshot to the machine; call persisted(); send `replies`; apply `committed`.
+    """Lists the driver's next steps, which must run in this order:
 
-    `entries` replace everything on disk from the first one's index on; `cut` (-1: nothing) says behind which index the disk
-    forgets what it has, before that.
+    1. Send `messages`.
+    2. If `must_persist` is set, write `snapshot`, `hard_state` and `entries` durably, as one unit.
+    3. Restore the state machine from `snapshot`, then call `mark_persisted`.
+    4. Send `replies` and apply `committed`.
+
+    Before the write, the on-disk log is truncated after index `cut`, unless that is -1. `entries` overwrite it from their first
+    index.
     """
 
     messages: list[Message]
@@ -61,7 +66,7 @@ class Ready(msgspec.Struct, frozen=True):
 
 
 class PendingRead(msgspec.Struct):
-    """A read that waits for a quorum to confirm this leader: `number` is that of the heartbeats that ask."""
+    """A read that waits for a quorum to confirm leadership. `number` is the sequence number carried by the heartbeats."""
 
     number: int
     index: int
@@ -81,16 +86,16 @@ class State:
         self.leader = ""
         self.log = EntryLog(durable.snapshot, durable.entries)
         self.config = durable.snapshot.config
-        self.elapsed = 0  # ticks since the leader was heard of; as leader, since the quorum was last checked
+        self.elapsed = 0  # ticks since leader contact; on the leader, since the last quorum check
         self.since_heartbeat = 0
-        self.election_timeout = 0  # ticks without a leader before an election
+        self.election_timeout = 0  # randomized, in ticks
         self.votes: dict[str, bool] = {}
         self.progress: dict[str, Progress] = {}
         self.transferee = ""
-        self.forced = False  # this candidacy was asked for by the leader
-        self.first_index = 0  # of the entry that opened this member's own leadership
+        self.forced = False  # the leader requested this election
+        self.first_index = 0  # of this member's first entry as leader
         self.read_number = 0
-        self.deferred_reads: list[tuple[str, int]] = []  # (origin, ticket) before this leader's first commit
+        self.deferred_reads: list[tuple[str, int]] = []  # (origin, ticket), until the leader's first commit
         self.pending_reads: list[PendingRead] = []
         self.read_states: list[ReadState] = []
         self.outbox: list[Message] = []
@@ -107,10 +112,10 @@ class State:
     def peers(self) -> list[str]:
         return [member for member in self.config.members if member != self.id]
 
-    # -- counting
+    # -- quorum
 
     def is_quorum(self, members: Iterable[str]) -> bool:
-        """True where `members` hold a majority of the voters."""
+        """Return whether `members` include a majority of the voters."""
         return len(self.config.voters.intersection(members)) >= self.config.quorum
 
     # -- roles
@@ -161,12 +166,12 @@ class State:
     # -- log
 
     def append_entries(self, items: Iterable[tuple[EntryKind, bytes]]) -> None:
-        """As leader: append entries of this term."""
+        """Append entries in the current term. Leader only."""
         start = self.log.last + 1
         self.log.append([Entry(start + n, self.term, data, kind) for n, (kind, data) in enumerate(items)])
 
     def commit_to(self, index: int) -> bool:
-        """Raise the commit index, and put the configurations that this commits in force; True where it moved."""
+        """Advance the commit index and apply newly committed configurations. Return whether the index changed."""
         before = self.log.commit
         if not self.log.commit_to(index):
             return False
@@ -176,7 +181,6 @@ class State:
         return True
 
     def apply_config(self, config: Config) -> None:
-        """Go by `config` from now on."""
         self.config = config
         if self.role is not Role.LEADER:
             return

@@ -1,4 +1,4 @@
-"""The nouns of Raft: entries, configurations, snapshots, and what a member must never forget."""
+"""Defines Raft's data types: entries, configurations, snapshots and persistent state."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ import msgspec
 
 
 class EntryKind(IntEnum):
-    DATA = 0  # the state machine's
-    EMPTY = 1  # a new leader's first entry: it commits what earlier terms left
-    CONFIG = 2  # data is an encoded Config, in force from its commit on
+    DATA = 0  # payload for the state machine
+    EMPTY = 1  # a new leader's first entry, which commits those of earlier terms
+    CONFIG = 2  # an encoded Config, effective once committed
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -21,8 +21,10 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Config(msgspec.Struct, frozen=True):
-    """Who takes part. Learners receive entries but neither vote nor count; `addresses` say where members listen, `incarnations`
-    which life a member lives: one whose disk was lost begins another, and what its old one promised is void."""
+    """Lists the group's members and their addresses. Learners receive entries, but do not vote or count toward the quorum.
+
+    A member that loses its disk gets a new incarnation, which invalidates its earlier votes and acknowledgments.
+    """
 
     voters: frozenset[str] = frozenset()
     learners: frozenset[str] = frozenset()
@@ -31,7 +33,7 @@ class Config(msgspec.Struct, frozen=True):
 
     @property
     def members(self) -> list[str]:
-        """Voters and learners in a fixed order, so that equal inputs give equal traces."""
+        """Return voters and learners in sorted order, which keeps traces deterministic."""
         return sorted(self.voters | self.learners)
 
     @property
@@ -39,12 +41,12 @@ class Config(msgspec.Struct, frozen=True):
         return len(self.voters) // 2 + 1
 
     def is_one_step_from(self, other: Config) -> bool:
-        """True where at most one voter joins or leaves: then any two majorities of the two meet."""
+        """Return whether at most one voter is added or removed, which guarantees that old and new majorities overlap."""
         return len(self.voters ^ other.voters) <= 1 and bool(self.voters) and not self.voters & self.learners
 
 
 class Snapshot(msgspec.Struct, frozen=True):
-    """The state after the entry at `index`. The core handles it without its data; the driver keeps and attaches that."""
+    """Holds the state after the entry at `index`. The core handles only the metadata; the driver stores and attaches `data`."""
 
     index: int = 0
     term: int = 0
@@ -53,10 +55,10 @@ class Snapshot(msgspec.Struct, frozen=True):
 
 
 class HardState(msgspec.Struct, frozen=True, array_like=True):
-    """Durable before any answer: the term, whom this member voted for in it ("": nobody), and what it knows committed.
+    """Holds the state that must be durable before any reply: the term, the vote in that term ("" for none) and the commit index.
 
-    `commit` travels with the entries it was learnt with: a restarted member must not stand for election under a
-    configuration that is more than one change old.
+    `commit` is written with the entries that it arrived with, so that a restarted member never campaigns under a configuration
+    that is more than one change old.
     """
 
     term: int = 0
@@ -65,7 +67,7 @@ class HardState(msgspec.Struct, frozen=True, array_like=True):
 
 
 class PersistedState(msgspec.Struct):
-    """What a member starts from: all that its disk holds. Entries follow the snapshot without a gap."""
+    """Holds everything that a member loads from disk at startup. The entries follow the snapshot without a gap."""
 
     hard_state: HardState = HardState()
     snapshot: Snapshot = Snapshot()

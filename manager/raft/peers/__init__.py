@@ -1,8 +1,9 @@
-"""Raft messages between managers over mutual TLS: one WebSocket for each ordered pair of members, and beside it POSTs for
-snapshots, so that heartbeats never wait behind those.
+"""Carries Raft messages between managers over mutual TLS.
 
-A member is who its certificate says. Addresses and incarnations come from the group's configuration, and from the members' own
-greetings: who is behind, or not yet a member, must be able to answer a leader that it has never heard of.
+Each ordered pair of members has one WebSocket. Snapshots use separate POST requests, so they never delay heartbeats.
+
+Members are identified by their certificates. Addresses and incarnations come from the group's configuration and from handshakes,
+because a lagging or joining member must be able to reply to a leader that it does not know yet.
 """
 
 from manager.raft.peers.peers import Peers

@@ -1,4 +1,4 @@
-"""One member's line to another: a bounded queue, and a stream that is opened when there is something to say."""
+"""Manages the outbound connection to one peer: a bounded queue and a WebSocket that is opened on demand."""
 
 from __future__ import annotations
 
@@ -28,17 +28,17 @@ from manager.raft.peers.wire import (
     pack_frame,
 )
 
-MAX_QUEUED_MESSAGES = 4096  # messages that wait; the oldest are dropped, as the network might have
-CONNECT_TIMEOUT = 1.5  # seconds for a connection with its greeting
-LINGER_ITERATIONS = 2  # turns of the loop that the news of a commit waits for the entry that its proposer proposes next
-RECONNECT_BACKOFF = 0.05, 0.8  # seconds between tries: the first pause, and the longest
+MAX_QUEUED_MESSAGES = 4096  # the oldest are dropped, which Raft tolerates
+CONNECT_TIMEOUT = 1.5  # seconds, each for the connection and the handshake
+LINGER_ITERATIONS = 2  # event loop iterations that a commit-only append waits for the next entry
+RECONNECT_BACKOFF = 0.05, 0.8  # initial and maximum retry delay, in seconds
 CONNECTION_ERRORS = (aiohttp.ClientError, OSError, TimeoutError, ssl.SSLError, msgspec.MsgspecError)
 
 log = structlog.get_logger()
 
 
 class PeerConnection:
-    """`greet` returns the other's present host:port, and what to say first."""
+    """Sends messages to one peer. `greet` returns the peer's current host:port and the handshake to send."""
 
     def __init__(self, client: ManagerClient, greet: Callable[[], tuple[str, Hello]]) -> None:
         self._client = client
@@ -59,11 +59,11 @@ class PeerConnection:
         self._has_messages.set()
 
     def retry_now(self) -> None:
-        """The other side is there: do not wait to try again."""
+        """Skip the remaining backoff, because the peer is known to be up."""
         self._retry.set()
 
     async def run(self) -> None:
-        """For ever: connect, send what is queued, and again where the connection is lost."""
+        """Connect and send queued messages until cancelled, reconnecting after failures."""
         backoff = Backoff(*RECONNECT_BACKOFF)
         while True:
             await self._has_messages.wait()
@@ -81,7 +81,7 @@ class PeerConnection:
                 backoff.next_delay()
 
     def _drop_stale_messages(self) -> None:
-        """What waited is out of date, except proposals, for which somebody waits."""
+        """Drop queued messages, which are stale by now. Proposals are retained, because callers are waiting for them."""
         kept = [message for message in self._queue if isinstance(message, Propose)]
         self.dropped += len(self._queue) - len(kept)
         self._queue = deque(kept)
@@ -106,9 +106,9 @@ class PeerConnection:
             yield socket
 
     async def _send_until_closed(self, socket: aiohttp.ClientWebSocketResponse) -> None:
-        """Until the connection ends; then raises one of LOST."""
+        """Send messages until the connection ends. A failure raises one of `CONNECTION_ERRORS`."""
         writer = asyncio.ensure_future(self._write(socket))
-        reader = asyncio.ensure_future(socket.receive())  # nothing comes but the end
+        reader = asyncio.ensure_future(socket.receive())  # only detects the close
         try:
             await asyncio.wait((writer, reader), return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -124,7 +124,7 @@ class PeerConnection:
             await self._has_messages.wait()
             await self._linger()
             if self._sent_hello != self._get_handshake()[1]:
-                return  # it, or this member, lives another life meanwhile
+                return  # an address or incarnation changed: reconnect
             await socket.send_bytes(self._take_frame())
 
     async def _linger(self) -> None:
@@ -145,12 +145,12 @@ class PeerConnection:
 
 
 def _is_commit_only(message: Message) -> bool:
-    """Whether it tells of nothing but a commit."""
+    """Return whether the message only announces a commit index."""
     return isinstance(message, Append) and not message.entries
 
 
 def _supersedes(message: Message, former: Message) -> bool:
-    """Whether `message` tells all that `former` does."""
+    """Return whether `message` makes `former` redundant."""
     return (
         isinstance(message, Append)
         and isinstance(former, Append)

@@ -1,4 +1,4 @@
-"""The transport of one member: lines to the others, and the endpoints at which theirs arrive."""
+"""Implements a member's Raft transport: outbound connections to its peers, and the endpoints that accept theirs."""
 
 from __future__ import annotations
 
@@ -34,18 +34,18 @@ from manager.raft.peers.wire import (
     unpack_frame,
 )
 
-SNAPSHOT_STALL_TIMEOUT = 30.0  # seconds in which a snapshot must make some progress
-PING_INTERVAL = 5.0  # seconds after which a silent stream is asked whether anybody is there
-CLOSE_TIMEOUT = 1.0  # seconds that the other side may take to close its end
-TCP_USER_TIMEOUT_MS = 3000  # ms for which what was sent may stay unacknowledged by the other's kernel
-CLOSE_CODE_REFUSED = 4403  # the WebSocket's close code
+SNAPSHOT_STALL_TIMEOUT = 30.0  # seconds without progress
+PING_INTERVAL = 5.0  # seconds of inactivity before a ping
+CLOSE_TIMEOUT = 1.0  # seconds for the peer to close its end
+TCP_USER_TIMEOUT_MS = 3000  # how long sent data may stay unacknowledged
+CLOSE_CODE_REFUSED = 4403
 
 replace = msgspec.structs.replace
 log = structlog.get_logger()
 
 
 class TransportRuntime(msgspec.Struct, frozen=True):
-    """What exists while a member runs."""
+    """Holds the resources that exist only while the transport is running."""
 
     incarnation: str
     deliver: Callable[[Message], None]
@@ -55,8 +55,7 @@ class TransportRuntime(msgspec.Struct, frozen=True):
 
 
 class TransportStats(msgspec.Struct):
-    """Messages of unknown kinds, messages and streams that were refused, messages that did not fit a queue, and all that
-    were given to lines and that came in."""
+    """Counts messages. `unknown` had an unknown type, `refused` includes rejected streams, and `dropped` were discarded from a queue."""
 
     unknown: int = 0
     refused: int = 0
@@ -66,7 +65,7 @@ class TransportStats(msgspec.Struct):
 
 
 class Peers:
-    """`context` is the TLS context for connections to others; `identify` tells which member sent a request, by its certificate."""
+    """Implements `Transport`. `context` returns the client TLS context, and `identify` returns a request's sender from its certificate."""
 
     def __init__(
         self,
@@ -82,10 +81,10 @@ class Peers:
         self._identify = identify
         self._runtime: TransportRuntime | None = None
         self._connections: dict[str, tuple[PeerConnection, asyncio.Task[None]]] = {}
-        self._endpoints: dict[str, tuple[str, str]] = {}  # member → (address, incarnation), whatever was heard last
+        self._endpoints: dict[str, tuple[str, str]] = {}  # member → latest (address, incarnation)
         self._config = Config()
-        self._streams: dict[web.WebSocketResponse, str] = {}  # open ones, and who sends
-        self._refusals: dict[str, str] = {}  # sender → why, the last time
+        self._streams: dict[web.WebSocketResponse, str] = {}  # inbound stream → sender
+        self._refusals: dict[str, str] = {}  # sender → last rejection reason
         self._stats = TransportStats()
 
     def routes(self) -> list[web.RouteDef]:
@@ -118,7 +117,7 @@ class Peers:
         heard = set(self._streams.values())
         for id in config.members:
             place = _configured_endpoint(config, id)
-            # Who is heard at present knows best: a member that catches up meets configurations of long ago.
+            # A connected peer's handshake takes precedence, because a member that is catching up replays outdated configurations.
             if place != _configured_endpoint(self._config, id) and id not in heard:
                 self._endpoints[id] = place
         gone = set(self._config.members) - set(config.members)
@@ -153,7 +152,7 @@ class Peers:
         except CONNECTION_ERRORS as error:
             raise Unavailable(f"the snapshot did not reach {message.to} at {address}: {error}") from error
 
-    # -- lines
+    # -- outbound connections
 
     def _open_connection(self, id: str) -> tuple[PeerConnection, asyncio.Task[None]]:
         life = self._require_runtime()
@@ -246,7 +245,7 @@ class Peers:
         return http.json_response({})
 
     def _verify_hello(self, request: web.Request, hello: Hello) -> None:
-        """Is the sender who it says, and does it mean this member in its present life? Then remember where it is."""
+        """Verify the sender's identity, the addressed member and incarnation, and the protocol. Then record the sender's address."""
         life = self._require_runtime()
         if self._identify(request) != hello.sender:
             raise Forbidden(f"the certificate is not that of {hello.sender}")
@@ -269,7 +268,7 @@ async def _close(stream: web.WebSocketResponse) -> None:
 
 
 def _create_socket(info: Any) -> socket.socket:
-    """A connection that ends soon after the other side's machine is gone, so that a new one is tried."""
+    """Create a socket that fails soon after the peer's machine goes down, which triggers a reconnect."""
     family, kind, protocol, _, _ = info
     made = socket.socket(family, kind, protocol)
     made.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, TCP_USER_TIMEOUT_MS)

@@ -1,7 +1,7 @@
-"""What goes over the wire between two members: a greeting, then frames, each an array of messages, all MessagePack.
+"""Defines the MessagePack wire format between members: a handshake, followed by frames that each hold an array of messages.
 
-Fields and kinds of messages may be added: an older member ignores the fields and skips the kinds that it does not know.
-Anything else needs a new protocol number; both sides speak the highest that both know.
+Fields and message types may be added, because older members ignore those that they do not know. Any other change needs a new
+protocol version. Peers use the highest version that both support.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ import msgspec
 
 from manager.raft.core import InstallSnapshot, Message, decode_message
 
-PROTOCOL_VERSION, MIN_PROTOCOL_VERSION = 1, 1  # what this version speaks, and the oldest that it still speaks
+PROTOCOL_VERSION, MIN_PROTOCOL_VERSION = 1, 1
 STREAM_PATH, SNAPSHOT_PATH = "/shoal/v1/raft", "/shoal/v1/raft/snapshot"
-TARGET_FRAME_BYTES = 1 << 20  # bytes after which a frame takes no more messages
-MAX_FRAME_BYTES = 64 << 20  # bytes of the largest frame that is taken
+TARGET_FRAME_BYTES = 1 << 20  # a frame is closed once it reaches this size
+MAX_FRAME_BYTES = 64 << 20
 
 
 class Hello(msgspec.Struct, frozen=True):
-    """From the sender of a stream: who it is, where it listens, whom it means, and what it speaks."""
+    """Opens a stream. Identifies the sender, its address, the intended recipient and the supported protocol versions."""
 
     sender: str
     incarnation: str = msgspec.field(name="birth")
@@ -31,13 +31,13 @@ class Hello(msgspec.Struct, frozen=True):
 
 
 class Welcome(msgspec.Struct, frozen=True):
-    """The answer: the protocol to speak."""
+    """Responds to `Hello` with the negotiated protocol version."""
 
     protocol: int
 
 
 class SnapshotHead(msgspec.Struct, frozen=True):
-    """What comes before a snapshot's data; its length comes first, in 4 bytes, big-endian."""
+    """Precedes a snapshot's data, and is itself prefixed with its length as 4 big-endian bytes."""
 
     hello: Hello
     message: InstallSnapshot
@@ -52,12 +52,12 @@ _decode_each = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 
 def pack_frame(messages: Sequence[bytes]) -> bytes:
-    """A frame of up to 65,535 messages that are encoded already."""
+    """Build a frame from up to 65,535 encoded messages."""
     return b"\xdc" + len(messages).to_bytes(2, "big") + b"".join(messages)
 
 
 def unpack_frame(frame: bytes) -> tuple[list[Message], int]:
-    """The messages of a frame, and how many more there were of an unknown kind. Raises msgspec.DecodeError where it is none."""
+    """Return a frame's messages and the number skipped as unknown. Raises msgspec.DecodeError if the frame is malformed."""
     try:
         return _decode_all(frame), 0
     except msgspec.ValidationError:

@@ -1,4 +1,4 @@
-"""A registry that listens, and a client of one repository in it, another for each test."""
+"""Provides each test with a fresh registry and a client for one repository."""
 
 from collections.abc import AsyncIterator
 

@@ -1,4 +1,4 @@
-"""Another registry's images through the own one: fetched once, kept, served on when the other is away."""
+"""Tests the pull-through cache, which fetches upstream images once and keeps serving them when the upstream is unreachable."""
 
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
@@ -39,7 +39,7 @@ async def on(group: RegistryGroup) -> AsyncIterator[dict[str, RegistryClient]]:
 
 
 async def pull_and_verify(client: RegistryClient, upstream: Upstream, reference: str = "1") -> None:
-    """All of the image, compared with what the upstream has."""
+    """Pull the manifest and layers and compare them with the upstream's."""
     kind, data = upstream.manifests[reference]
     answer = await client.ask("GET", f"manifests/{reference}")
     assert (answer.status, answer.body, answer.headers["Content-Type"]) == (200, data, kind)
@@ -48,7 +48,6 @@ async def pull_and_verify(client: RegistryClient, upstream: Upstream, reference:
 
 
 def upstream_request_paths(upstream: Upstream, method: str = "GET") -> list[str]:
-    """What was fetched from the upstream."""
     return [path for how, path, _ in upstream.requests if how == method and path != "/v2/"]
 
 

@@ -1,4 +1,4 @@
-"""One registry of several nodes: what was pushed to one is served by all, kept on as many as wanted, and collected when unneeded."""
+"""Tests a multi-node registry: every node serves pushed content, which is replicated and later garbage collected."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -23,7 +23,7 @@ async def group() -> AsyncIterator[RegistryGroup]:
 
 @pytest.fixture
 async def on(group: RegistryGroup) -> AsyncIterator[dict[str, RegistryClient]]:
-    """A client of each node."""
+    """Provide a client for each node."""
     async with AsyncExitStack() as stack:
         yield {
             name: await stack.enter_async_context(registry_client(node.url, "app"))

@@ -1,4 +1,4 @@
-"""The distribution specification, "Content Discovery": lists of tags, of repositories, and of referrers."""
+"""Tests "Content Discovery" in the OCI distribution specification: listing tags, repositories and referrers."""
 
 import re
 

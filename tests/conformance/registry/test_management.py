@@ -1,4 +1,4 @@
-"""The distribution specification, "Content Management": deleting tags, manifests and blobs."""
+"""Tests "Content Management" in the OCI distribution specification: deleting tags, manifests and blobs."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The distribution specification, "Pull": manifests and blobs by GET and HEAD, ranges, conditions."""
+"""Tests "Pull" in the OCI distribution specification: GET and HEAD of manifests and blobs, with range and conditional requests."""
 
 import pytest
 

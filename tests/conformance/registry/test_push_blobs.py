@@ -1,5 +1,6 @@
-"""The distribution specification, "Push": blobs in one piece, in chunks, from another repository; uploads that are watched, resumed
-and given up."""
+"""Tests "Push" in the OCI distribution specification: monolithic and chunked uploads, cross-repository mounts, and upload
+status, resumption and cancellation.
+"""
 
 import asyncio
 import re
@@ -19,7 +20,7 @@ DIGEST = digest_of(FULL_BLOB)
 async def assert_blob_created(
     app: RegistryClient, data: bytes, answer: RegistryResponse, algorithm: str = "sha256"
 ) -> None:
-    """The upload's last answer leads to what was pushed."""
+    """Assert that the upload completed and that its Location serves the pushed data."""
     assert answer.status == 201, answer
     assert answer.headers["Docker-Content-Digest"] == digest_of(data, algorithm)
     assert (await app.ask("GET", answer.headers["Location"])).body == data
@@ -69,7 +70,7 @@ async def test_chunked_upload(app: RegistryClient, algorithm: str, closing: str)
 
 
 async def test_streamed_upload_without_content_length(app: RegistryClient) -> None:
-    """As Docker's client sends it."""
+    """Docker's client uploads this way."""
 
     async def stream() -> AsyncIterator[bytes]:
         yield FIRST_CHUNK
@@ -145,7 +146,7 @@ async def test_upload_resumes_after_client_disconnect(app: RegistryClient) -> No
 async def test_upload_resumes_after_daemon_restart(app: RegistryClient, group: RegistryGroup) -> None:
     place = await app.begin()
     await app.ask("PATCH", place, FIRST_CHUNK)
-    group.nodes["a"].registry._uploads._active.clear()  # what a new daemon knows of it
+    group.nodes["a"].registry._uploads._active.clear()  # simulate a daemon restart
     assert (await app.ask("GET", place)).headers["Range"] == f"0-{len(FIRST_CHUNK) - 1}"
     await assert_blob_created(app, FULL_BLOB, await app.finish(place, DIGEST, SECOND_CHUNK))
 

@@ -1,4 +1,4 @@
-"""The distribution specification, "Pushing Manifests": what is taken, kept byte by byte, and what is refused."""
+"""Tests "Pushing Manifests" in the OCI distribution specification: validation and byte-exact storage."""
 
 import json
 from typing import Any

@@ -1,4 +1,4 @@
-"""The engine's own pushes to the cluster's registry, while that is being cleaned up."""
+"""Tests the engine's pushes to the cluster registry during garbage collection."""
 
 from pathlib import Path
 

@@ -1,9 +1,11 @@
-"""`python3 -m tests.databases.inside.bank KIND NAME` in a container: a database with accounts between which money moves all the time.
+"""Transfers money continuously between accounts in a database.
 
-Its files are in /data. What it finds when it starts, each transfer that the database has acknowledged, and its end are lines of
-JSON in /ledger/NAME, which is on no volume. With `check` in place of NAME, it only prints what it finds.
+Runs in a container as `python3 -m tests.databases.inside.bank KIND NAME`.
 
-Standard library only: the container has the machine's Python.
+The database is in /data. The state at startup, each acknowledged transfer and the shutdown are appended as JSON lines to
+/ledger/NAME, which is not on a volume. If NAME is `check`, it only prints the state.
+
+Use only the standard library: the container runs the host's Python.
 """
 
 import json
@@ -17,8 +19,8 @@ import time
 
 from tests.databases.inside.engines import ENGINES
 
-ACCOUNTS = int(os.environ.get("ACCOUNTS", "2000"))  # a kilobyte each, but for Redis
-INITIAL_BALANCE = 100  # of each account at the beginning
+ACCOUNTS = int(os.environ.get("ACCOUNTS", "2000"))  # 1 kB each, except in Redis
+INITIAL_BALANCE = 100  # per account
 CLIENTS = 2
 PACE = float(os.environ.get("PACE", "0.02"))  # seconds between a client's transfers
 
@@ -33,7 +35,7 @@ class Ledger:
 
 
 def serve(engine, ledger: Ledger, over: threading.Event) -> None:
-    """Each client moves money and counts its transfers, in one transaction."""
+    """Run the clients. Each transaction moves money and increments its client's transfer count."""
 
     def run_client(client: int) -> None:
         try:

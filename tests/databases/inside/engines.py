@@ -1,7 +1,8 @@
-"""The databases behind the bank: each one is started, filled once, and answers what it has.
+"""Adapts each database engine to the bank workload.
 
-`found` is {"whole": whether the database says so of itself, "money": the sum of all accounts, "accounts": their number, "counts": of the
-clients' transfers}. `client` is a context with transfer(client, count, from, to, money), which returns once that is acknowledged.
+`running` starts the engine and populates it on first use. `found` returns `whole` (the integrity check passed), `money` (the sum
+of all balances), `accounts` (their number) and `counts` (transfers per client). `client` is a context manager that yields
+transfer(client, count, from, to, money), which returns once the database has acknowledged it.
 """
 
 import os
@@ -101,7 +102,7 @@ class Postgres:
             server.wait()
 
     def _make(self, folder):
-        """A copy may be from any moment: there is no half of a database."""
+        """Initialize the data directory atomically, because a replica can be taken at any moment."""
         shutil.rmtree(folder, ignore_errors=True)
         os.mkdir(folder)
         shutil.chown(folder, "postgres", "postgres")
@@ -123,7 +124,7 @@ class Postgres:
 
     def found(self, clients):
         with self._session() as ask:
-            # Each index is read beside its table, and each table in full.
+            # Check each index against its table, and scan each table in full.
             ask("CREATE EXTENSION IF NOT EXISTS amcheck")
             ask("SELECT bt_index_check('account_pkey', true), bt_index_check('client_pkey', true)")
             money, number = ask("SELECT sum(money), count(*) FROM account")[0].split("|")
@@ -167,7 +168,7 @@ class Postgres:
 
 
 class Redis:
-    """With `appendfsync always`: else Redis itself may lose what it has acknowledged."""
+    """Runs Redis with `appendfsync always`, without which Redis can lose acknowledged writes."""
 
     def __init__(self, folder: str) -> None:
         self._folder = f"{folder}/redis"
@@ -247,7 +248,7 @@ class Redis:
 
 
 def _read_reply(answers):
-    """The values of one answer, as text. Raises OSError for an error."""
+    """Read one Redis reply and return its values as text. Raises OSError on an error reply."""
     line = answers.readline()
     if not line.endswith(b"\r\n") or line[:1] == b"-":
         raise OSError(line.decode() or "redis ended")

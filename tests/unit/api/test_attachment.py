@@ -1,4 +1,4 @@
-"""An attachment between made-up ends: every way in which it can be over."""
+"""Tests each way in which an attach session can end, with a fake client and a fake process."""
 
 import asyncio
 from pathlib import Path
@@ -10,7 +10,7 @@ from worker.api.attachment import Attachment, AttachOptions, AttachOutcome
 
 
 class FakeProcess:
-    """Streams of a process: gives `pieces`, then ends; one that `stays` does so when its stdin is closed."""
+    """Emits `pieces` and then exits. With `stays`, it exits only once its stdin is closed."""
 
     def __init__(self, *pieces: tuple[int, bytes], stays: bool = False) -> None:
         self._pieces = list(pieces)
@@ -37,7 +37,7 @@ class FakeProcess:
 
 
 class FakeClient:
-    """Types `keys` and half-closes; takes everything, unless it is broken or slow."""
+    """Sends `keys` and half-closes. It accepts all output unless it is broken or slow."""
 
     def __init__(self, *keys: bytes, broken: bool = False, slow: bool = False) -> None:
         self._keys = list(keys)

@@ -1,4 +1,4 @@
-"""Which requests are in a node's audit log, and what is said of them."""
+"""Tests which requests a node's audit log records, and the fields of each entry."""
 
 from pathlib import Path
 from types import SimpleNamespace

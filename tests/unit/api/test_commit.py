@@ -1,4 +1,4 @@
-"""The pause around a commit."""
+"""Tests pausing a container during a commit."""
 
 import asyncio
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""The API takes so many connections at once, and goes on for them."""
+"""Tests that the API limits concurrent connections and keeps serving the open ones."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator
@@ -51,11 +51,11 @@ async def test_connection_over_the_limit_gets_503(tmp_path: Path) -> None:
             assert app[http.ERROR_COUNTS] == {503: 1}
 
         while await status(third) == 503:
-            pass  # until the server has seen that the second is gone
+            pass  # until the server notices the disconnect
 
 
 async def test_hijacked_connections_free_their_slot_when_closed(tmp_path: Path) -> None:
-    """As each `docker exec` makes one."""
+    """Every `docker exec` hijacks a connection."""
 
     async def hijack_connection(request: web.Request) -> web.StreamResponse:
         return await hijack(request, RAW_STREAM_TYPE)

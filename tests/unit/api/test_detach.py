@@ -1,4 +1,4 @@
-"""Detach keys."""
+"""Tests parsing and detection of detach keys."""
 
 import pytest
 from hypothesis import given

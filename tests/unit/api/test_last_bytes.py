@@ -1,4 +1,4 @@
-"""What a client gets of a connection that its server has done with, while it still sends."""
+"""Tests that a client receives all output if the server closes a hijacked connection while the client is still sending."""
 
 import asyncio
 import fcntl
@@ -16,11 +16,11 @@ from worker.api.http import RAW_STREAM_TYPE, hijack
 
 Connect = Callable[[], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
 UPGRADE_REQUEST = b"POST / HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n"
-INPUT, OUTPUT = b"y" * (8 << 20), b"x" * (3 << 20)  # each is more than a connection holds
+INPUT, OUTPUT = b"y" * (8 << 20), b"x" * (3 << 20)  # both exceed the socket buffers
 
 
 async def serve(request: web.Request) -> web.StreamResponse:
-    """Answers without having read what comes."""
+    """Respond without reading the client's input."""
     client = await hijack(request, RAW_STREAM_TYPE)
     if "quiet" in request.query:
         await client.send(b"x")

@@ -1,4 +1,4 @@
-"""Errors that come when an answer's head is out already."""
+"""Tests errors that occur after the response headers have been sent."""
 
 import errno
 import json

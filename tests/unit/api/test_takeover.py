@@ -1,4 +1,4 @@
-"""How an answer begins after which the connection is the container's."""
+"""Tests the response headers of a hijacked connection."""
 
 import pytest
 from aiohttp.test_utils import make_mocked_request
@@ -21,7 +21,7 @@ from worker.api.http import MULTIPLEXED_STREAM_TYPE, _upgrade_response
         (
             {"Connection": "Upgrade"},
             ["HTTP/1.1 200 OK", "Content-Type: application/vnd.docker.raw-stream"],
-        ),  # by a proxy
+        ),  # as sent by a proxy
         ({}, ["HTTP/1.1 200 OK", "Content-Type: application/vnd.docker.raw-stream"]),
     ],
 )

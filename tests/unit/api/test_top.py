@@ -1,4 +1,4 @@
-"""Reducing ps's output."""
+"""Tests filtering the output of ps for `docker top`."""
 
 from typing import Any
 from unittest.mock import AsyncMock, MagicMock

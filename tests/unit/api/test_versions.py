@@ -1,4 +1,4 @@
-"""Versions of the Engine API: each client gets the shape that its version has, from what endpoints write for the newest."""
+"""Tests Engine API versioning. Endpoints implement the newest version, and requests and responses are converted for older clients."""
 
 from typing import Any
 
@@ -39,7 +39,7 @@ IMAGE = {
 
 
 async def versioned_response(path: str, answer: Any, version: str, route: str = "", **query: str) -> Any:
-    """What a client of that version gets where the endpoint answers this, or its query where `answer` is None."""
+    """Return what a client of `version` receives from an endpoint that returns `answer`, or echoes its query if `answer` is None."""
 
     async def endpoint(request: web.Request) -> web.Response:
         return http.json_response(dict(request.query) if answer is None else answer)

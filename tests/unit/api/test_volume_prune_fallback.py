@@ -1,4 +1,4 @@
-"""Pruning on a node whose managers run the previous release, which cannot report volume references."""
+"""Tests pruning on a node whose managers run the previous release, which cannot report volume references."""
 
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""How many tasks a load asks for, by the examples of Kubernetes' manual among others."""
+"""Tests the replica counts that the autoscaler recommends, partly with examples from the Kubernetes manual."""
 
 import pytest
 from msgspec.structs import replace
@@ -25,15 +25,15 @@ def task_loads(*shares: float | None, starting: int = 0) -> list[tuple[bool, flo
 @pytest.mark.parametrize(
     ("shares", "starting", "found"),
     [
-        ((200.0,), 0, 2),  # twice the target: twice the tasks
+        ((200.0,), 0, 2),  # twice the target doubles the tasks
         ((50.0, 50.0), 0, 1),
         ((109.0, 109.0), 0, 2),  # within the tolerance
         ((91.0, 91.0), 0, 2),
         ((150.0, 150.0, 150.0), 0, 5),
-        ((200.0, 200.0), 2, 4),  # those that start will take their share
+        ((200.0, 200.0), 2, 4),  # starting tasks will take their share
         ((400.0, 400.0), 2, 8),
-        ((130.0, None), 0, 2),  # who is not known might do nothing
-        ((50.0, 50.0, 50.0, None), 0, 3),  # or might use all that it should
+        ((130.0, None), 0, 2),  # scaling up: a missing metric counts as idle
+        ((50.0, 50.0, 50.0, None), 0, 3),  # scaling down: it counts as on target
         ((10.0, None), 0, 2),
         ((0.0, 0.0), 2, 0),
     ],

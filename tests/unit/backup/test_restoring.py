@@ -1,4 +1,4 @@
-"""What a backup becomes: one manager, former ones that are workers, and versions that nobody has seen."""
+"""Tests restoring a cluster backup, which yields a single manager, demotes the former ones and skips ahead to unused revisions."""
 
 from datetime import UTC, datetime
 
@@ -31,7 +31,7 @@ async def test_restore_demotes_former_managers_and_keeps_other_state() -> None:
     assert revision == made.index
     kept = found[Cluster, CLUSTER]
     assert isinstance(kept, Cluster)
-    assert kept.grant_salt != cluster.grant_salt  # the former managers know the keys that came from it
+    assert kept.grant_salt != cluster.grant_salt  # former managers know the keys derived from it
     stamped = {"version": cluster.version, "updated_at": cluster.updated_at, "grant_salt": cluster.grant_salt}
     assert replace(kept, **stamped) == cluster
     assert vault.unseal_secret(found[Secret, "s"]).spec.data == b"hush"  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""Backups by a plan, on a clock of their own and with a repository that is none: which volumes, when, and what becomes of failures."""
+"""Tests scheduled backups in virtual time against a fake repository: which volumes are backed up, when, and how failures are retried."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
@@ -21,7 +21,7 @@ OFFSITE = {"offsite": Target(name="offsite", repository="s3:there", key="k")}
 
 
 class FakeRepository:
-    """`saved` has the volume and the hour of each backup."""
+    """Records the volume name and the hour of each backup in `saved`."""
 
     tag = "cluster-1"
 
@@ -78,7 +78,9 @@ def run_scenario(
         [FakeRepository, Callable[[], BackupScheduler], Callable[[float], Awaitable[None]]], Awaitable[None]
     ],
 ) -> None:
-    """`work` gets a repository, what starts a daemon's plans (and ends those before), and what lets hours pass."""
+    """Run `work` in virtual time, passing it a repository, a function that starts or restarts the scheduler, and one that sleeps
+    for hours.
+    """
 
     async def main(loop: VirtualTimeLoop) -> None:
         def clock() -> float:

@@ -1,4 +1,4 @@
-"""Places for backups: names, keys, and which snapshot a restore takes."""
+"""Tests backup targets: their names and keys, and which snapshot a restore selects."""
 
 from datetime import UTC, datetime
 from pathlib import Path

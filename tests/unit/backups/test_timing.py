@@ -1,4 +1,4 @@
-"""When volumes are saved: at their times, neither doubled nor left out, and later after failures."""
+"""Tests the backup schedule: no run is repeated or skipped, and failures cause a backoff."""
 
 from datetime import UTC, datetime, timedelta
 from typing import Any

@@ -1,4 +1,4 @@
-"""Figures: their ratio, their two forms of print, interleaved medians."""
+"""Tests benchmark figures: ratios, JSON and table output, and interleaved medians."""
 
 import json
 

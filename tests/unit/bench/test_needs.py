@@ -1,4 +1,4 @@
-"""A missing program is told before anything starts."""
+"""Tests that missing executables are reported before any benchmark starts."""
 
 from pathlib import Path
 

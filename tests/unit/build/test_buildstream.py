@@ -1,3 +1,5 @@
+"""Tests the progress output of the classic build endpoint."""
+
 from datetime import UTC, datetime
 from typing import Any
 
@@ -17,7 +19,7 @@ def step(number: int, text: str = "RUN x", *, runs: bool = False, after: BuildSt
 
 
 class FakeContainers(IntermediateContainers):
-    """Containers are named as their steps are."""
+    """Names each intermediate container after its step."""
 
     def container_id(self, step: BuildStep) -> str:
         return step.id.removeprefix("sha256:")

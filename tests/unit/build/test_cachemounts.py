@@ -1,4 +1,4 @@
-"""Kept folders: which of them stay, and that their sizes are true."""
+"""Tests which cache directories are retained, and that their recorded sizes are accurate."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""The instructions of `docker commit -c` and `docker import -c`."""
+"""Tests the instructions accepted by `docker commit -c` and `docker import -c`."""
 
 from typing import Any
 

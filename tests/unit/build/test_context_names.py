@@ -1,4 +1,4 @@
-"""Names in an archive that is sent as a build's context."""
+"""Tests member paths in a build context archive."""
 
 import io
 import json

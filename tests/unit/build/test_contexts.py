@@ -1,4 +1,4 @@
-"""What a builder finds in a context."""
+"""Tests reading the Dockerfile from a build context."""
 
 from pathlib import Path
 

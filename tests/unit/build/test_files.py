@@ -1,4 +1,4 @@
-"""The child processes' work on real folders: sources, digests, copies, modes, mount points, ignoring."""
+"""Tests the build helper's file operations on real directories: digests, copies, modes, mount points and ignore patterns."""
 
 import os
 from pathlib import Path
@@ -13,7 +13,7 @@ from worker.build.files.modes import parse_mode
 
 @pytest.fixture
 def source(tmp_path: Path) -> Path:
-    """d/a, d/sub/b, d/link → a; hard links d/h1 and d/h2."""
+    """Create d/a, d/sub/b, the symlink d/link → a, and the hard links d/h1 and d/h2."""
     folder = tmp_path / "source"
     (folder / "d" / "sub").mkdir(parents=True)
     (folder / "d" / "a").write_text("a")
@@ -126,7 +126,7 @@ def test_symlinks_cannot_escape_source_or_destination_root(source: Path, tmp_pat
 
 
 def test_new_destination_defaults_to_root_755_and_existing_one_is_unchanged(source: Path, tmp_path: Path) -> None:
-    """Whatever the source's own folder is like: its content is what is copied."""
+    """The mode and owner of the source directory are ignored, because only its contents are copied."""
     root = tmp_path / "root"
     (root / "x").mkdir(parents=True, mode=0o700)
     (source / "d").chmod(0o711)

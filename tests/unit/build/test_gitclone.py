@@ -1,4 +1,4 @@
-"""What a repository's owner names is fetched without the daemon's own keys."""
+"""Tests that Git contexts and their submodules are fetched without the daemon's own credentials."""
 
 import asyncio
 import socket
@@ -18,7 +18,7 @@ from tests.harness.wait import until
 from worker.build.base import StaticBuildClient
 from worker.build.gitclone import clone_source
 
-# Lets in who has the key, or an agent that has it, as a server does.
+# A fake ssh that, like a real server, requires a key or an SSH agent.
 FAKE_SSH = """#!/bin/sh
 [ -e "$HOME/.ssh/id" ] || [ -S "$SSH_AUTH_SOCK" ] || { echo denied >&2; exit 255; }
 for last; do :; done
@@ -45,7 +45,7 @@ def _create_repository(folder: Path, *submodule: str, names: str = "sha1") -> No
 
 @pytest.fixture
 def url(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """A repository with a submodule that only root's key opens."""
+    """Serve a repository whose submodule requires root's SSH key, and yield its URL."""
     for program, text in (("bin/ssh", FAKE_SSH), ("home/.ssh/id", "the key")):
         (tmp_path / program).parent.mkdir(parents=True)
         (tmp_path / program).write_text(text)
@@ -76,7 +76,7 @@ async def test_submodule_fetch_cannot_use_host_ssh_key(url: str, tmp_path: Path)
 
 
 class ClientWithAgent(StaticBuildClient):
-    """A client with an agent."""
+    """Simulates a build client that forwards an SSH agent."""
 
     async def has_ssh_agent(self, id: str) -> bool:
         return id == "default"
@@ -89,7 +89,7 @@ async def test_submodule_fetch_uses_forwarded_ssh_agent(url: str, tmp_path: Path
 
 
 async def test_clone_supports_sha256_repositories(url: str, tmp_path: Path) -> None:
-    """The whole history is fetched in one case, as a part of a name is nothing that a server can be asked for."""
+    """An abbreviated hash requires fetching the full history, because a server cannot resolve it."""
     commit = run("git", "-C", str(tmp_path / "modern"), "rev-parse", "HEAD").strip()
     for reference in ("", commit, commit[:12]):
         into = tmp_path / f"into{len(reference)}"
@@ -99,7 +99,7 @@ async def test_clone_supports_sha256_repositories(url: str, tmp_path: Path) -> N
 
 
 def _exposed_text(folder: Path) -> str:
-    """What other users see of the processes that work below the folder, and what lies there."""
+    """Return the command lines of the Git processes, which other users can see, and the Git config files under `folder`."""
     processes = [line for line in run("ps", "-eo", "args").splitlines() if "r.git" in line]
     assert processes
     return "\n".join([*processes, *(path.read_text() for path in folder.rglob("config"))])
@@ -120,7 +120,7 @@ def _exposed_text(folder: Path) -> str:
 async def test_clone_authenticates_with_build_secret_or_url_credentials(
     tmp_path: Path, account: str, secrets: dict[str, bytes], header: str
 ) -> None:
-    """Neither is among the arguments of git, nor on the disk."""
+    """Credentials must not appear in Git's arguments or on disk."""
     shown, seen = set(), list[str]()
 
     async def record_request(request: web.Request) -> web.Response:

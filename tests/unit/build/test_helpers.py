@@ -1,4 +1,4 @@
-"""Processes that builds leave for the next one."""
+"""Tests the idle helper process that is kept for the next build."""
 
 import asyncio
 

@@ -1,3 +1,5 @@
+"""Tests splitting a Dockerfile into logical lines."""
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,4 +1,7 @@
-"""A folder that `shoal build` lists, and its mirror: after any change it holds what an archive of the folder would."""
+"""Tests incremental context sync for `shoal build`.
+
+After any change, the daemon's mirror must match an unpacked archive of the directory.
+"""
 
 import errno
 import os
@@ -26,14 +29,14 @@ from worker.images.tar.applier import ExtractOptions
 
 
 class FakeDaemon:
-    """Answers as the endpoint does. `sent`: bytes of each request; `meanwhile` happens after each refusal."""
+    """Emulates the sync endpoint. `sent` holds the size of each request, and `meanwhile` is called before each 409 response."""
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir()
         self.folder, self.files = folder, folder / "files"
         self.sent: list[int] = []
         self.meanwhile: Callable[[], object] = lambda: None
-        self.cut = 0  # bytes of a transfer with contents that never arrive
+        self.cut = 0  # bytes dropped from the end of a content transfer
 
     def stream(self, *_: str, body: Iterable[bytes], **__: Any) -> str:
         data = b"".join(body)
@@ -163,7 +166,7 @@ def test_sync_survives_prune_between_listing_and_upload(source: Path, daemon: Fa
 
 @pytest.mark.parametrize("fault", ["cut", "full"])
 def test_mirror_is_discarded_after_interrupted_transfer(source: Path, daemon: FakeDaemon, fault: str) -> None:
-    """Not even for the listing that it had before, as from a second client."""
+    """The mirror is not trusted even for its previous listing, which a second client may send."""
 
     def raise_enospc(*_: object) -> int:
         raise OSError(errno.ENOSPC, "full")

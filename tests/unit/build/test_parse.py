@@ -1,3 +1,5 @@
+"""Tests parsing Dockerfile instructions."""
+
 import pytest
 
 from common.errors import InvalidArgument, Unsupported

@@ -1,3 +1,5 @@
+"""Tests selecting the stages of a build and resolving their dependencies."""
+
 import pytest
 
 from common.errors import InvalidArgument, NotFound

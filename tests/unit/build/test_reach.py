@@ -1,4 +1,4 @@
-"""Which paths of its context a Dockerfile reads."""
+"""Tests determining which context paths a Dockerfile reads."""
 
 from pathlib import Path
 

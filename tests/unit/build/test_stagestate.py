@@ -1,3 +1,5 @@
+"""Tests how Dockerfile instructions change the configuration and variables of a stage."""
+
 import pytest
 
 from common.errors import InvalidArgument
@@ -10,7 +12,7 @@ from worker.images.config import ImageConfig, RootFS
 
 
 def apply_instructions(text: str, config: ContainerConfig | None = None, **given: str) -> StageState:
-    """The state after the instructions; ARG OUTER=outer stands before FROM."""
+    """Return the stage state after applying the instructions, with ARG OUTER=outer declared before FROM."""
     state = StageState(config or ContainerConfig(), given, {"OUTER": "outer"}, "\\")
     for one in parse_dockerfile(f"FROM a\n{text}\n").instructions[1:]:
         state.apply(one)
@@ -112,7 +114,7 @@ def test_likely_syntax_mistakes_produce_warnings(line: str, warning: str) -> Non
 
 
 def test_variable_expansion_size_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each value has ten times the one before."""
+    """Each value is ten times as long as the previous one."""
     lines = ["ENV A0=" + "x" * 1000, *(f"ENV A{n + 1}={f'$A{n}' * 10}" for n in range(10))]
     with pytest.raises(InvalidArgument, match="more than 1 MB"):
         apply_instructions("\n".join(lines))

@@ -1,3 +1,5 @@
+"""Tests quoting and variable expansion in Dockerfiles."""
+
 from contextlib import suppress
 
 import pytest

@@ -1,4 +1,4 @@
-"""A client's wishes as BuildKit's clients write them."""
+"""Tests parsing the frontend attributes and exporters that BuildKit clients send."""
 
 import pytest
 
@@ -99,7 +99,7 @@ def test_invalid_or_unsupported_attributes_are_rejected(attrs: dict[str, str], s
 
 
 def test_moby_and_tar_exporters_are_parsed() -> None:
-    """Attributes that are for other engines' exporters change nothing."""
+    """Attributes meant for the exporters of other engines are ignored."""
     found = parse_exporters([Typed(type="moby", attrs={"name": "a,b:1", "load": "true"}), Typed(type="tar")])
     assert [(one.kind, one.tags) for one in found] == [("moby", ("a", "b:1")), ("tar", ())]
 

@@ -1,4 +1,4 @@
-"""Filters of the cache, as BuildKit's clients write them."""
+"""Tests parsing the build cache filters that BuildKit clients send."""
 
 import pytest
 

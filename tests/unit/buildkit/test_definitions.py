@@ -1,4 +1,4 @@
-"""What LLB of clients means, written as buildx writes it."""
+"""Tests resolving the LLB definitions that buildx sends to context locations."""
 
 import hashlib
 
@@ -14,7 +14,7 @@ _HTTP_SOURCE = Source(identifier="https://x.example/c.tgz", attrs={"http.filenam
 
 
 def _make_definition(source: Source, *copies: Copy, onto: int = -1) -> Definition:
-    """Each copy is made of what was there before it; the last operation means the whole."""
+    """Build an LLB definition in which each copy reads the previous operation. The final operation marks the result."""
     operations = [encode(Operation(source=source))]
     changes = [FileOperation(actions=(FileAction(input=onto, copy=copy),)) for copy in copies]
     for change in [*changes, None]:

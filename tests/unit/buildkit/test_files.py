@@ -1,4 +1,4 @@
-"""Files that a client sends: what arrives, and what must not."""
+"""Tests receiving a build context from a BuildKit client, including paths that must be rejected."""
 
 import asyncio
 import os
@@ -20,7 +20,7 @@ _OLD_MTIME = 1_700_000_000_123_456_789
 
 
 class ContextMirror:
-    """`fetched`: bytes of the last transfer, `identity`: what it ended with."""
+    """Syncs client files into a directory. `fetched` and `identity` are the byte count and resulting identity of the last transfer."""
 
     def __init__(self, folder: Path, helpers: HelperPool) -> None:
         folder.mkdir()
@@ -70,7 +70,7 @@ async def test_transfer_handles_more_files_than_the_request_window(mirror: Conte
 
 
 async def test_second_transfer_fetches_only_changes(mirror: ContextMirror, tmp_path: Path) -> None:
-    """What the client no longer has goes, and nothing behind a link that stands where a folder was."""
+    """Deleted files are removed, without following a symlink that has replaced a directory."""
     outside = tmp_path / "outside"
     outside.mkdir()
     (outside / "f").touch()
@@ -114,7 +114,7 @@ async def test_changed_content_with_same_size_and_mtime_is_detected(
 
 
 async def test_file_that_client_could_not_read_is_requested_again(mirror: ContextMirror) -> None:
-    """Such a client sends it as empty."""
+    """The client sends an unreadable file as empty."""
     stats = [Stat(path="d", mode=_DIRECTORY_MODE), Stat(path="d/f", mode=0o644, size=3, mod_time=_OLD_MTIME)]
     for content in (b"", b"all"):
         await mirror.of(FakeSession({"context": {"d/f": content}}, stats=stats))

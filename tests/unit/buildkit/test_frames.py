@@ -1,4 +1,4 @@
-"""Joined frames mean what their parts meant, however the bytes arrive."""
+"""Tests that coalescing HTTP/2 DATA frames preserves their content, however the input is chunked."""
 
 from hypothesis import given
 from hypothesis import strategies as st

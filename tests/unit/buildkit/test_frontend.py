@@ -1,4 +1,4 @@
-"""BuildKit's frontend with a builder that builds nothing and a client that speaks as buildx does."""
+"""Tests the BuildKit frontend with a fake builder and a fake buildx client."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ _CONTROL, _BRIDGE = "/moby.buildkit.v1.Control/", "/moby.buildkit.v1.frontend.LL
 
 
 class _FakeBuilder:
-    """Answers with an image's id, or fails at a RUN false."""
+    """Returns a fixed image ID, or fails if the Dockerfile contains `false`."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -118,7 +118,7 @@ async def _fail_on_non_grpc_stream(stream: Http2Stream) -> None:
 
 
 class _FakeBuildx:
-    """As much of buildx as a build needs; `told` is what Status gave."""
+    """Implements the part of buildx that a build needs. `told` collects the responses of the Status call."""
 
     def __init__(self, frontend: BuildKitFrontend, files: FakeSession) -> None:
         self._frontend = frontend
@@ -150,7 +150,7 @@ class _FakeBuildx:
         await self._group.__aexit__(*error)
 
     async def build(self, attrs: dict[str, str], exporters: tuple[Typed, ...] = _IMAGE_EXPORTERS) -> dict[str, str]:
-        """The exporter's answer. Raises CallFailed as the build's Solve did."""
+        """Run a build and return the exporter response. Raises CallFailed if its Solve call fails."""
         solving = asyncio.ensure_future(
             self.caller.call(f"{_CONTROL}Solve", SolveRequest(ref="b", session="s", exporters=exporters), SolveResponse)
         )
@@ -253,7 +253,7 @@ async def test_invalid_build_attributes_are_rejected(builder: _FakeBuilder, attr
 
 
 async def test_raw_llb_builds_are_rejected(builder: _FakeBuilder) -> None:
-    """An empty definition is no operation, and stands for an empty result."""
+    """An empty definition has no operations, so it is accepted and yields an empty result."""
     async with _FakeBuildx(_frontend(builder), FakeSession()) as client:
         for ref, definition in (("x", Definition(operations=(b"1",))), ("y", Definition())):
             solved = client.caller.call(f"{_CONTROL}Solve", SolveRequest(ref=ref, definition=definition), SolveResponse)
@@ -265,7 +265,7 @@ async def test_raw_llb_builds_are_rejected(builder: _FakeBuilder) -> None:
 
 
 async def test_client_can_stat_and_read_files_before_a_build(builder: _FakeBuilder) -> None:
-    """As newer clients look for a policy beside the Dockerfile, and `bake` for its own file."""
+    """Newer clients check for a policy file next to the Dockerfile, and `bake` reads its own file."""
 
     async def serve(_: web.Request) -> web.Response:
         return web.Response(text="some text")

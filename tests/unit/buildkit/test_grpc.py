@@ -1,4 +1,4 @@
-"""gRPC over HTTP/2, both ends ours: answers, streams, errors, sizes beyond the windows, streams given up."""
+"""Tests Shoal's gRPC client against its own server: unary and streaming calls, errors, flow control and cancellation."""
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping
@@ -74,7 +74,7 @@ async def test_errors_map_to_grpc_status(path: str, code: int, message: str) -> 
 
 
 async def test_message_larger_than_flow_control_window() -> None:
-    data = bytes(range(256)) * (5 << 12)  # 5 MiB: streams begin with windows of 64 KiB
+    data = bytes(range(256)) * (5 << 12)  # 5 MiB; the initial stream window is 64 KiB
     async with grpc_client(_METHODS) as caller:
         assert (await caller.call("/echo", Bytes(data=data), Bytes)).data == data
 

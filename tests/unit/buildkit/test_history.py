@@ -1,4 +1,4 @@
-"""The history of builds, as `docker buildx history` asks for it."""
+"""Tests the build history API that `docker buildx history` uses."""
 
 import asyncio
 import json

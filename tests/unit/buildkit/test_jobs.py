@@ -1,4 +1,4 @@
-"""Who asks for a build finds it: one that goes on, and for its story one that has just ended, too."""
+"""Tests looking up builds by reference. The progress of recently finished builds remains available."""
 
 import asyncio
 
@@ -31,7 +31,7 @@ async def test_only_recent_builds_are_retained() -> None:
 
 
 async def test_progress_stream_of_rejected_build_ends() -> None:
-    """Also where the question came first."""
+    """This also holds if the client subscribed before the build was submitted."""
     jobs = BuildJobs()
     before = asyncio.create_task(jobs.wait_for_job("no"))
     await asyncio.sleep(0)

@@ -1,4 +1,4 @@
-"""A build's events as vertices, statuses, output and warnings."""
+"""Tests converting build events to BuildKit vertices, statuses, logs and warnings."""
 
 from datetime import UTC, datetime
 

@@ -1,4 +1,4 @@
-"""Protocol Buffers' wire format: known bytes, round trips, what is refused."""
+"""Tests the Protocol Buffers wire format: known encodings, round trips and malformed input."""
 
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -41,7 +41,7 @@ def test_encoding_matches_known_bytes() -> None:
 
 
 def test_defaults_are_not_written() -> None:
-    assert encode(SolveRequest()) == b"\x42\x00"  # the cache options alone, which are a message
+    assert encode(SolveRequest()) == b"\x42\x00"  # only the cache options, an embedded message
     assert encode(Vertex()) == b""
 
 

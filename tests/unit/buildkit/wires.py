@@ -1,4 +1,4 @@
-"""Two ends of a connection in memory, and BuildKit's frontend with a client that speaks as buildx does."""
+"""Provides an in-memory connection and a fake buildx client session for the BuildKit tests."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
@@ -24,7 +24,7 @@ from worker.buildkit.session_messages import (
 
 
 class MemoryConnection:
-    """One end: what is sent arrives at the other one's `read`."""
+    """Represents one end of an in-memory connection."""
 
     def __init__(self) -> None:
         self._arrived: asyncio.Queue[bytes] = asyncio.Queue()
@@ -51,7 +51,7 @@ def connection_pair() -> tuple[MemoryConnection, MemoryConnection]:
 
 @asynccontextmanager
 async def grpc_client(serve: Callable[[Http2Stream], Any]) -> AsyncIterator[GrpcClient]:
-    """A client whose calls `serve` answers."""
+    """Yield a gRPC client whose calls are handled by `serve`."""
     near, far = connection_pair()
     client, server = Http2Connection(near), Http2Connection(far, serve)
     async with asyncio.TaskGroup() as group:
@@ -64,13 +64,16 @@ async def grpc_client(serve: Callable[[Http2Stream], Any]) -> AsyncIterator[Grpc
 
 @dataclass
 class FakeSession:
-    """A client's session: directories by name (path → content; None a folder, a text a symbolic link), accounts, secrets."""
+    """Serves a client's directories, secrets and registry credentials.
+
+    `folders` maps each directory name to {path: content}, where None is a subdirectory and a string is a symlink target.
+    """
 
     folders: Mapping[str, Mapping[str, bytes | str | None]] = field(default_factory=dict)
     secrets: Mapping[str, bytes] = field(default_factory=dict)
     accounts: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     uploads: Mapping[str, bytes] = field(default_factory=dict)
-    stats: list[Stat] | None = None  # sent instead of the folder's
+    stats: list[Stat] | None = None  # overrides the listing derived from `folders`
     asked: list[dict[str, str]] = field(default_factory=list)
     received: bytearray = field(default_factory=bytearray)
 
@@ -87,7 +90,7 @@ class FakeSession:
         elif path == "/moby.filesync.v1.FileSend/DiffCopy":
             await stream.send_headers([(":status", "200")])
             pipe: MessageStream[Bytes, Bytes] = MessageStream(stream, Bytes)
-            stream.headers["grpc-status"] = "0"  # a server's stream has no status of the client's
+            stream.headers["grpc-status"] = "0"  # clients send no status, so fake one
             while pieces := await pipe.receive():
                 self.received += b"".join(piece.data for piece in pieces)
             await stream.send_headers([("grpc-status", "0")], end=True)

@@ -1,4 +1,4 @@
-"""Roots and nodes' certificates: what they say, how long they are good, and what is not taken for one."""
+"""Tests root and node certificates: their contents, validity periods and verification."""
 
 from datetime import UTC, datetime, timedelta
 

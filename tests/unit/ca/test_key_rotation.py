@@ -1,4 +1,4 @@
-"""Another key of the cluster takes over: managers get it, everything is sealed by it, and the former one opens nothing."""
+"""Tests cluster key rotation: managers receive the new key, all data is re-encrypted, and the old key no longer decrypts anything."""
 
 from collections.abc import AsyncIterator
 
@@ -74,7 +74,7 @@ async def server() -> AsyncIterator[Manager]:
 
 
 async def reconcile_once(server: Manager, loop: KeyRotationLoop) -> bool:
-    """Whether it is to go on at once."""
+    """Reconcile once, and return whether the loop requests an immediate rerun."""
     view = server.store.view()
     wanted = loop.reconcile(view, "cluster key")
     changes = [change for change in wanted if not isinstance(change, Requeue)]
@@ -100,7 +100,7 @@ async def test_all_data_is_reencrypted_once_all_managers_have_the_new_key(server
     assert not await reconcile_once(server, loop)
     assert server.cluster.next_key, "it waits for the manager that has not got it"
     await report_both_keys(server, other)
-    while await reconcile_once(server, KeyRotationLoop(Vault(OLD_KEY, [NEW_KEY]))):  # another manager leads each time
+    while await reconcile_once(server, KeyRotationLoop(Vault(OLD_KEY, [NEW_KEY]))):  # a new leader for each step
         assert server.context.vault.unseal_secret(server.store.view().get(Secret, "s1")).spec.data == b"hush"  # type: ignore[arg-type]
     cluster = server.cluster
     assert (cluster.key, cluster.next_key) == (cluster_key_digest(NEW_KEY), "")

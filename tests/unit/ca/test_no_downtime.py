@@ -1,4 +1,4 @@
-"""Whatever users ask for and in whatever order nodes follow: at no moment of a change of root do two nodes fail to verify each other."""
+"""Tests that nodes can verify each other throughout a root CA rotation, for any order of user requests and node updates."""
 
 import base64
 from contextlib import suppress
@@ -37,7 +37,7 @@ def initial_cluster() -> Cluster:
 
 
 class RotationModel:
-    """Nodes keep what they were given: the roots that they trust, and the root by which they have their certificate."""
+    """Models nodes that keep the last trust bundle they received (`trusts`) and the root that issued their certificate (`holds`)."""
 
     def __init__(self) -> None:
         self._machine = StateMachine()
@@ -77,7 +77,7 @@ class RotationModel:
 
     def _respecify(self, **config: object) -> None:
         kept = {"force_rotate": self.cluster.spec.ca_config.force_rotate, **config}
-        with suppress(Conflict):  # another change is under way
+        with suppress(Conflict):  # another rotation is in progress
             self._commit(Put(apply_cluster_spec(self.cluster, ClusterSpec(ca_config=CAConfig(**kept)), VAULT)))  # type: ignore[arg-type]
 
     def _tell(self, id: str) -> None:
@@ -101,7 +101,7 @@ class RotationModel:
         )
 
     def check(self) -> None:
-        """Servers trust what the cluster says at once; clients trust what they were told."""
+        """Assert mutual trust. Servers use the cluster's current roots, and clients use the last ones they received."""
         for id in NODES:
             assert is_trusted(self.cluster.tls_info.trust_root, self.holds[id]), f"managers do not let {id} in"
             for other in NODES:
@@ -112,7 +112,7 @@ class RotationModel:
 
 
 def is_trusted(trust: str, issuer: RootCA) -> bool:
-    """Whether one who trusts the roots `trust` takes a certificate by `issuer`, with what comes with it."""
+    """Return whether the roots in `trust` accept a certificate from `issuer`, directly or through its cross-signed certificate."""
     offered = [_parse_certificate(text) for text in (issuer.certificate, issuer.cross_signed) if text]
     return any(
         root.public_key == offer.public_key or root.subject == offer.issuer
@@ -121,7 +121,7 @@ def is_trusted(trust: str, issuer: RootCA) -> bool:
     )
 
 
-_parse_certificate = cache(Certificate.from_pem)  # a few, looked at thousands of times
+_parse_certificate = cache(Certificate.from_pem)  # few certificates, parsed thousands of times
 
 
 @cache

@@ -1,4 +1,4 @@
-"""Former managers have nothing left that works: certificates, and grants of a key that they know."""
+"""Tests that the certificates of former managers, and grants signed with keys they know, are rejected."""
 
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime, timedelta
@@ -37,7 +37,7 @@ class ManagerCluster:
         await self.store.commit(removal.node_removal_changes(self.store.view(), node))
 
     def grant(self) -> str:
-        """By the key that managers know now."""
+        """Create a grant with the current key."""
         return grants.issue_grant(self.sharing.grant_key("holder"), "asker", BLOB, proved=True, now=0)
 
     def is_good(self, grant: str) -> bool:
@@ -69,7 +69,7 @@ async def world(clock: FakeClock) -> AsyncIterator[ManagerCluster]:
 async def test_removed_manager_is_blocked_until_its_certificate_expires(
     world: ManagerCluster, clock: FakeClock, first: str
 ) -> None:
-    """Also where certificates have become shorter since it got its own, and where nobody noted when that ends."""
+    """This holds even if the certificate lifetime was shortened after issuance, or if the expiry was never recorded."""
     cluster = world.cluster()
     short = replace(cluster.spec, ca_config=CAConfig(node_cert_expiry=3600 * SECOND))
     await world.store.commit([Put(replace(cluster, spec=short))])

@@ -1,4 +1,4 @@
-"""When a manager becomes a worker is noted once."""
+"""Tests that the time of a manager's demotion is recorded once."""
 
 from datetime import UTC, datetime
 
@@ -16,7 +16,7 @@ MANAGER = Node(id="a", spec=NodeSpec(role="manager"))
 
 
 def reconcile_node(node: Node) -> Node:
-    """The node once the loop has done what it wants."""
+    """Return the node after one reconciliation."""
     loop, tables = RoleChangeLoop(), Tables()
     tables.set(None, node)
     if not [*loop.keys(ObjectChange(None, node))]:
@@ -34,7 +34,7 @@ def test_promotion_and_demotion_are_recorded() -> None:
     assert (one.manages, one.demoted_at) == (True, EPOCH)
     assert reconcile_node(one) == one
     leaving = replace(one, spec=NodeSpec(role="worker"), manager_status=ManagerStatus())
-    assert reconcile_node(leaving) == leaving  # it is one until it has left the group
+    assert reconcile_node(leaving) == leaving  # still a manager until it leaves the Raft group
     gone = reconcile_node(replace(leaving, manager_status=None))
     assert (gone.manages, gone.demoted_at) == (False, NOW)
     back = reconcile_node(replace(gone, spec=NodeSpec(role="manager")))

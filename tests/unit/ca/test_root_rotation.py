@@ -1,4 +1,4 @@
-"""A change of the root, step by step as nodes follow; no I/O but a store in memory."""
+"""Tests root CA rotation step by step against an in-memory store."""
 
 from collections.abc import AsyncIterator
 
@@ -23,7 +23,7 @@ VAULT = Vault(bytes(32))
 
 
 class RotationCluster:
-    """A cluster of three nodes, of which `down` is away. Nodes follow when they are told to."""
+    """Models a cluster of three nodes, of which `down` is unreachable. Nodes act only when the test calls `trust` or `renew`."""
 
     def __init__(self, store: StateStore) -> None:
         self._store = store
@@ -47,13 +47,13 @@ class RotationCluster:
         await self._store.commit([Put(cluster)])
 
     async def trust(self, *ids: str) -> None:
-        """The nodes take the roots that they are told."""
+        """Make the nodes report the cluster's current trust bundle."""
         for id in ids:
             told = self.node(id).description.tls_info or TLSInfo()
             await self._tell(id, replace(told, trust_root=self.cluster.tls_info.trust_root))
 
     async def renew(self, *ids: str) -> None:
-        """The nodes get a certificate by what issues now."""
+        """Make the nodes report a certificate from the current issuing root."""
         for id in ids:
             await self._tell(id, self.cluster.tls_info)
 
@@ -95,7 +95,7 @@ async def test_root_rotation_proceeds_in_three_phases(world: RotationCluster) ->
 
     await world.trust("a")
     assert world.cluster == first
-    await world.trust("b")  # the one that is down is not waited for
+    await world.trust("b")  # the down node does not block this phase
     second = world.cluster
     assert second.root_rotation is not None
     assert second.root_rotation.issuing
@@ -105,7 +105,7 @@ async def test_root_rotation_proceeds_in_three_phases(world: RotationCluster) ->
 
     await world.renew("a", "b")
     assert not must_renew(world.cluster, world.node("a"))
-    assert world.cluster.root_rotation is not None  # it would be shut out
+    assert world.cluster.root_rotation is not None  # finishing would lock out the down node
     await world.renew("down")
     last = world.cluster
     assert last.root_rotation is None
@@ -125,7 +125,7 @@ async def test_rotation_without_cross_signature_waits_for_down_nodes(world: Rota
     alone = replace(cluster.root_rotation, root=replace(cluster.root_rotation.root, cross_signed=""))
     await world.put(replace(cluster, root_rotation=alone))
     await world.trust("a", "b")
-    assert issuing_root(world.cluster) == world.cluster.root_ca  # the one that is down would not find the way
+    assert issuing_root(world.cluster) == world.cluster.root_ca  # the down node could not verify the new root
     await world.trust("down")
     assert issuing_root(world.cluster) == alone.root
 
@@ -149,7 +149,7 @@ async def test_rotation_to_user_supplied_root_stores_its_key_encrypted(world: Ro
     assert world.cluster.spec.ca_config == CAConfig()
     with pytest.raises(Unavailable):
         unseal_root_key(rotation.root, Vault(b"x" * 32))
-    await world.respecify(signing_ca_cert=pair.certificate, signing_ca_key=pair.key)  # asked for again: no other change
+    await world.respecify(signing_ca_cert=pair.certificate, signing_ca_key=pair.key)  # repeating it is a no-op
     assert world.cluster.root_rotation == rotation
 
 
@@ -175,7 +175,7 @@ async def test_issuing_rotation_can_only_be_completed_or_reverted(world: Rotatio
         await world.respecify(force_rotate=2)
     await world.respecify(signing_ca_cert=old.certificate, force_rotate=1)
     assert issuing_root(world.cluster).certificate == old.certificate
-    assert issuing_root(world.cluster).cross_signed  # join tokens pin the other one until the end
+    assert issuing_root(world.cluster).cross_signed  # join tokens pin the other root until completion
     assert must_renew(world.cluster, world.node("a"))
     assert not must_renew(world.cluster, world.node("b"))
     await world.renew("a")

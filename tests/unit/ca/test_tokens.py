@@ -1,4 +1,4 @@
-"""Which role a join token gives."""
+"""Tests join tokens and the roles that they grant."""
 
 import pytest
 from msgspec.structs import replace

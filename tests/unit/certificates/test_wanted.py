@@ -1,4 +1,4 @@
-"""Which certificates are asked for, and when."""
+"""Tests which ACME certificates are ordered, and when."""
 
 from collections.abc import AsyncIterator
 from datetime import timedelta
@@ -39,7 +39,7 @@ async def set_routes(store: StateStore, *hosts: str, name: str = "web", **more: 
 
 
 async def reconcile_certificates(store: StateStore) -> list[list[str]]:
-    """The names of each certificate that there is then."""
+    """Apply the pending changes and return the hostnames of each certificate."""
     if changes := [*wanted.reconcile_certificates(store.view())]:
         await store.commit(changes)
     assert [*wanted.reconcile_certificates(store.view())] == []
@@ -77,7 +77,7 @@ async def test_certificate_is_deleted_with_its_last_hostname(store: StateStore) 
     await reconcile_certificates(store)
     await set_routes(store, "api.example.com")
     ((found),) = await reconcile_certificates(store)
-    assert found == ["api.example.com", "shop.example.com"]  # the next one has a name less
+    assert found == ["api.example.com", "shop.example.com"]  # the unused name is dropped on renewal
     (one,) = store.view().all(WebCertificate)
     assert wanted.names_still_needed(one, wanted.required_hostnames(store.view())) == ["api.example.com"]
     await set_routes(store)
@@ -95,7 +95,7 @@ def test_renewal_time_follows_lifetime_or_ca_suggestion() -> None:
 
 
 def test_backoff_allows_five_attempts_in_the_first_hour() -> None:
-    """Let's Encrypt refuses the sixth failure of a name in an hour."""
+    """Let's Encrypt allows only five failed validations per hostname and hour."""
     one, tries = certificate(), [EPOCH]
     for _ in range(12):
         (change,) = wanted.record_failure(one, tries[-1], "no such name", ["a.example"])

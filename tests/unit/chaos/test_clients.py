@@ -1,4 +1,4 @@
-"""What chaos' clients note down."""
+"""Tests the operation record that the chaos test clients keep."""
 
 from tests.chaos.clients import MAX_OPERATIONS_PER_KEY, OperationLog
 from tests.chaos.history import Operation

@@ -1,4 +1,4 @@
-"""The judge of clients' histories: what could have happened passes, what could not is found."""
+"""Tests the linearizability checker for client histories."""
 
 import math
 import random
@@ -55,7 +55,7 @@ def test_rejected_operations_must_be_consistent_with_state() -> None:
 
 
 def test_long_histories_of_a_real_register_pass() -> None:
-    """Operations happen at a moment within their time, so an order exists; it is found fast with many unknown ones."""
+    """Each operation takes effect within its interval, so a valid order exists. The search must stay fast despite unknown outcomes."""
     rng = random.Random(4)
     state: str | None = None
     life = []

@@ -1,4 +1,4 @@
-"""Schedules of faults: the same for the same seed, without overlaps, and in time of all kinds."""
+"""Tests that fault injection schedules are deterministic, do not overlap on a host and cover all kinds."""
 
 from tests.chaos.schedule import FAULT_KINDS, assert_no_overlap, generate_schedule
 

@@ -1,4 +1,4 @@
-"""What counts as growth of a daemon's memory."""
+"""Tests the detection of memory growth in a daemon."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from tests.chaos.steady import describe_growth
 @pytest.mark.parametrize(
     ("sizes", "sentence"),
     [
-        ([30 + min(minute, 4) * 10 for minute in range(31)], ""),  # at first it may
+        ([30 + min(minute, 4) * 10 for minute in range(31)], ""),  # warm-up is allowed
         ([70 + minute % 3 for minute in range(31)], ""),
         ([70 + minute for minute in range(31)], "shoald has grown from 78.0 to 97.0 MiB"),
     ],

@@ -1,4 +1,4 @@
-"""What the watcher says of looks that cannot be right."""
+"""Tests that the chaos watcher reports observations that violate cluster invariants."""
 
 from tests.chaos.watcher import LeaderChecker, VersionChecker, slot_violations
 
@@ -12,7 +12,7 @@ def test_two_leaders_in_one_term_are_reported() -> None:
     leaders.look("one", metrics_page(1, 3))
     leaders.look("two", metrics_page(0, 3))
     leaders.look("two", metrics_page(1, 4))
-    leaders.look("one", metrics_page(1, 3))  # cut off, it does not know yet
+    leaders.look("one", metrics_page(1, 3))  # partitioned stale leader
     leaders.look("three", "")
     assert leaders.wrong == []
     assert leaders.by_term == {3: "one", 4: "two"}
@@ -23,7 +23,7 @@ def test_two_leaders_in_one_term_are_reported() -> None:
 def test_decreasing_or_conflicting_versions_are_reported() -> None:
     versions = VersionChecker()
     versions.look("a", 5, "x", 0.0, 1.0)
-    versions.look("a", 4, "w", 0.5, 1.5)  # overlaps: any order
+    versions.look("a", 4, "w", 0.5, 1.5)  # concurrent, so either order is valid
     assert versions.wrong == []
     versions.look("a", 4, "w", 2.0, 3.0)
     versions.look("a", 5, "y", 4.0, 5.0)

@@ -1,4 +1,4 @@
-"""A daemon of a few canned answers on a UNIX socket, one thread, to run the client and whole commands against."""
+"""Provides a single-threaded fake daemon that serves canned responses on a UNIX socket."""
 
 import json
 import socket
@@ -9,7 +9,7 @@ from pathlib import Path
 
 
 class FakeDaemon:
-    """`answers` maps "GET /path" (without the query) to raw bytes of an answer; `requests` keeps what came in."""
+    """Serves `answers`, a map of "GET /path" (without the query) to raw response bytes, and records each request in `requests`."""
 
     def __init__(self, path: Path, answers: Mapping[str, bytes]) -> None:
         self.url = f"unix://{path}"
@@ -48,7 +48,7 @@ class FakeDaemon:
         self.requests.append((line, body))
         answer = self.answers.get(line.partition("?")[0], error_response(404, "page not found"))
         connection.sendall(answer)
-        with suppress(OSError):  # the client was faster
+        with suppress(OSError):  # the client already disconnected
             connection.shutdown(socket.SHUT_WR)
 
     def close(self) -> None:

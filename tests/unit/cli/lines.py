@@ -1,4 +1,4 @@
-"""A command's line as the command line reads it: quickly, or by click where that is not sure."""
+"""Parses arguments as the CLI does: with the fast parser, falling back to click."""
 
 import click
 
@@ -8,7 +8,7 @@ from cli.full import ClickCommand
 
 
 def parse_args(command: Command, *args: str) -> Context:
-    """Raises UsageError."""
+    """Parse the arguments of `command`. Raises UsageError."""
     try:
         return quick.parse_command(command, [*args], None, "x")
     except quick.FallbackToClick:

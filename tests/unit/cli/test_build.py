@@ -1,4 +1,4 @@
-"""`shoal build`: contexts from everywhere, secrets, what is shown, what is asked of the daemon."""
+"""Tests `shoal build`: context sources, secrets, progress output and the request to the daemon."""
 
 import base64
 import gzip
@@ -37,7 +37,7 @@ def _write_tree(folder: Path, files: dict[str, str]) -> Path:
 
 
 def _archive_contents(context: BuildContext) -> dict[str, bytes]:
-    """Files of the archive; folders end in "/"."""
+    """Return the archive's contents by path. Directory paths end in "/"."""
     found = {}
     with tarfile.open(fileobj=io.BytesIO(b"".join(context.body))) as archive:
         for member in archive:
@@ -161,7 +161,7 @@ def test_dockerfile_on_stdin_conflicts_with_file_flag(stack: ExitStack, monkeypa
 def test_git_context_uses_tag_and_subdirectory(
     tmp_path: Path, stack: ExitStack, monkeypatch: pytest.MonkeyPatch, names: str
 ) -> None:
-    """The commands of git run for real; the address is made to mean a folder of this machine."""
+    """Git really runs, with the URL resolved to a local directory."""
     top = _write_tree(tmp_path / "r.git", {"Dockerfile": "FROM x", "sub/Dockerfile": "FROM sub", "sub/f": "F"})
     monkeypatch.setattr("cli.build.context.parse_git", lambda _: _git_source(top, "v1", "sub"))
     git = ["git", "-C", str(top), "-c", "user.name=n", "-c", "user.email=e@x"]
@@ -244,7 +244,7 @@ def test_quiet_progress_prints_only_failures() -> None:
 
 
 def test_live_progress_shows_running_and_finished_steps() -> None:
-    """Also one that is none, for who asks for it."""
+    """The live display also works on a stream that is not a TTY, if the user requests it."""
     board = LiveBuildDisplay(io.StringIO())
     with board.activate():
         for event in [*_EVENTS, _DONE]:

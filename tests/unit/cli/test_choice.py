@@ -1,4 +1,4 @@
-"""Services as a command line names and scales them."""
+"""Tests selecting and scaling compose services on the command line."""
 
 from pathlib import Path
 

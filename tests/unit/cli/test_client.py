@@ -1,4 +1,4 @@
-"""The HTTP client against canned answers."""
+"""Tests the CLI's HTTP client against canned responses."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""`shoal cluster` against canned answers, and the files that it reads."""
+"""Tests `shoal cluster` against canned responses, including the files that it reads."""
 
 import codecs
 import json
@@ -65,7 +65,7 @@ def test_notify_password_file_is_decoded_as_text(tmp_path: Path, monkeypatch: py
 def test_passphrase_file_is_equivalent_to_typed_passphrase(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, written: bytes, typed: str
 ) -> None:
-    """What an earlier release sealed with the file's bytes opens, too."""
+    """Backups that an older release encrypted with the file's raw bytes can still be decrypted."""
     monkeypatch.setattr(backup, "SCRYPT_COST", 2)
     plain = backup.pack_backup(
         "cluster0", "2030-01-01T00:00:00+00:00", backup.BackupContent(cluster_key=bytes(32), revision=7, state=b"s")

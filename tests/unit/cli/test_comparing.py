@@ -1,4 +1,4 @@
-"""The canary of an update beside the other tasks."""
+"""Tests the table that compares an update's canary tasks with the other tasks."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Compose files → what is sent to the API."""
+"""Tests translating compose files to API objects."""
 
 from pathlib import Path
 from typing import Any
@@ -61,7 +61,7 @@ def load_stack(tmp_path: Path, text: str = SHOP_COMPOSE, **env: str) -> StackCon
 
 
 def translate_services(found: StackContext) -> dict[str, Any]:
-    """All that a deploy makes of the file, before it asks the daemon."""
+    """Translate the project as a deploy does before it calls the daemon, and return the service specs."""
     made = project.translate_project(found.stack, found.compose)
     raise_compose_errors(made.faults, Compose({}, ""))
     found.notes.extend(made.notes)
@@ -266,7 +266,7 @@ def test_escaped_values_survive_interpolation() -> None:
 
 
 def translate_container(tmp_path: Path, lines: str, **env: str) -> dict[str, Any]:
-    """The ContainerSpec of a service with these keys beside its image."""
+    """Return the task template, merged with its ContainerSpec, of a service that has an image and these keys."""
     found: dict[str, Any] = translate_service(tmp_path, "a", f"services: {{a: {{image: x, {lines}}}}}", **env)[
         "TaskTemplate"
     ]
@@ -327,7 +327,7 @@ def test_container_options_that_swarm_lacks_are_preserved(tmp_path: Path) -> Non
 def test_restart_policy_translation_for_stacks_and_projects(
     tmp_path: Path, lines: str, of_stack: str, of_project: str
 ) -> None:
-    """The managers refuse conditions that they do not know: Docker's stacks have none, on-failure and any."""
+    """Unknown conditions are left for the managers to reject. Docker stacks accept only none, on-failure and any."""
     written = compose(tmp_path, f"services: {{a: {{image: x, {lines}}}}}")
     for as_project, expected in ((False, of_stack), (True, of_project)):
         written.as_project = as_project

@@ -1,4 +1,4 @@
-"""YAML as compose reads it: scalars, keys, aliases, limits."""
+"""Tests YAML parsing for compose files: scalars, keys, aliases and size limits."""
 
 from typing import Any
 

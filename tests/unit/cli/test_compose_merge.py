@@ -1,4 +1,4 @@
-"""Several compose files as one."""
+"""Tests merging multiple compose files."""
 
 from typing import Any
 
@@ -11,7 +11,7 @@ PORT_80_TO_81 = {"target": 81, "published": 80}
 
 
 def merge_service(*files: str) -> Any:
-    """What becomes of a service, each file having these lines of it."""
+    """Merge files that each define the given keys for one service, and return that service."""
     result: dict[str, Any] = {}
     for lines in files:
         (found,) = parse_documents(f"services: {{web: {{{lines}}}}}", "compose.yml")

@@ -1,4 +1,4 @@
-"""Where copies land, and archives that are packed and unpacked."""
+"""Tests `shoal cp`: resolving destinations, and packing and unpacking archives."""
 
 import io
 import os
@@ -63,7 +63,7 @@ def test_invalid_copy_destination_is_rejected(is_folder: bool, target: str, ther
 
 
 def read_tree(root: Path) -> dict[str, str]:
-    """Path → content, "/" for folders, "-> x" for links."""
+    """Return each path's content, with "/" for directories and "-> x" for symlinks."""
     found = {}
     for path in sorted(root.rglob("*")):
         name = str(path.relative_to(root))
@@ -97,7 +97,7 @@ def test_directory_contents_can_be_copied_without_the_directory(tmp_path: Path) 
 
 
 def make_archive(*members: tuple[str, str, str]) -> bytes:
-    """(name, kind, content or target) of each."""
+    """Build a tar archive from (name, kind, content or link target) tuples."""
     buffer = io.BytesIO()
     kinds = {
         "dir": tarfile.DIRTYPE,

@@ -1,4 +1,4 @@
-"""Accounts in docker's config.json and in credential helpers."""
+"""Tests registry credentials in Docker's config.json and in credential helpers."""
 
 import base64
 import json

@@ -1,4 +1,4 @@
-"""`develop.watch`: which files are followed, what changed, and what a container lacks of that."""
+"""Tests `develop.watch`: which files are watched, how changes are detected, and what each container needs synced."""
 
 import errno
 import io
@@ -108,7 +108,7 @@ def test_bind_mounted_directory_is_not_synced(tmp_path: Path, capsys: pytest.Cap
 
 
 class WatchedTree:
-    """A tree, with names below it."""
+    """Wraps a watched tree, with paths relative to its root."""
 
     def __init__(self, top: Path, files: FileFilter = FileFilter()) -> None:  # noqa: B008
         self.top, self.watched = top, list[str]()
@@ -125,7 +125,7 @@ def test_scan_reports_changes_since_previous_scan(tmp_path: Path) -> None:
     looked = WatchedTree(tmp_path)
     assert looked.look() == set()
     (tmp_path / "new").write_text("1")
-    (tmp_path / "new").rename(tmp_path / "a/x")  # as editors save
+    (tmp_path / "new").rename(tmp_path / "a/x")  # an editor's atomic save
     write_files(tmp_path, "b/e/f/g")
     (tmp_path / "b/link").symlink_to("/etc")
     assert looked.look("a", "b") == {"a/x", "b/e", "b/e/f", "b/e/f/g", "b/link"}
@@ -133,7 +133,7 @@ def test_scan_reports_changes_since_previous_scan(tmp_path: Path) -> None:
     (tmp_path / "b").rename(tmp_path / "moved")
     assert looked.look(".") >= {"b", "b/z", "b/c/d", "b/e/f/g", "moved", "moved/e/f/g"}
     shutil.rmtree(tmp_path / "a")
-    write_files(tmp_path, "a/x")  # another folder of the same name, as a checkout leaves it
+    write_files(tmp_path, "a/x")  # recreated, as by a git checkout
     assert looked.look(".", "a") >= {"a/x", "a/y"}, "the kernel tells of both: it may have the old one's number"
     shutil.rmtree(tmp_path / "moved")
     write_files(tmp_path, "moved")
@@ -274,7 +274,7 @@ def test_symlink_that_replaces_a_directory_is_not_followed(tmp_path: Path) -> No
     (top / "kept/z").unlink()
     files = {f"app/{name}": f"{top}/{name}" for name in ("old", "old/y", "old/x", "kept/z")}
     assert _split_uploads_and_removals(files, {str(top)}) == ({"app/old": str(old)}, ["app/kept/z"])
-    del files["app/old"]  # where the link itself does not follow
+    del files["app/old"]  # as if the symlink itself were not synced
     assert _split_uploads_and_removals(files, {str(top)}) == ({}, ["app/kept/z", "app/old/x", "app/old/y"])
     top.rename(away / "src")
     top.symlink_to(away / "src")
@@ -285,7 +285,7 @@ def test_symlink_that_replaces_a_directory_is_not_followed(tmp_path: Path) -> No
 
 
 class FakeImageClient:
-    """A client of a daemon that has images, of which some are in use."""
+    """Fakes the image API of a daemon on which some images are in use."""
 
     def __init__(self) -> None:
         self.ids = {"web:latest": "sha256:1"}

@@ -1,4 +1,4 @@
-"""`shoal doctor` against canned answers."""
+"""Tests `shoal doctor` against canned responses."""
 
 import json
 from pathlib import Path
@@ -19,7 +19,7 @@ def no_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def run_doctor(folder: Path, findings: list[dict[str, Any]], *flags: str) -> tuple[int, bytes]:
-    """Exit code, and the body of the request."""
+    """Run the command and return its exit code and request body."""
     found = json_response({"nodes": ["a", "b"], "findings": findings})
     with fake_daemon(folder, {"POST /shoal/v1/checkup": found}) as daemon:
         code = run(["-H", daemon.url, "doctor", *flags])

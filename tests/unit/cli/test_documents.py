@@ -1,4 +1,4 @@
-"""JSON without the package json, and as that has it."""
+"""Tests that the CLI's JSON codec, which avoids importing `json`, matches the standard library."""
 
 import json
 

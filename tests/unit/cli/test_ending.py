@@ -1,4 +1,4 @@
-"""Taking a stack down that somebody else deploys again meanwhile."""
+"""Tests `shoal down` while another client redeploys the stack."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Which daemon is chosen, and contexts."""
+"""Tests selecting the daemon endpoint and managing contexts."""
 
 from pathlib import Path
 

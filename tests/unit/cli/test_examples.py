@@ -1,4 +1,4 @@
-"""The examples in the help are lines that the commands take."""
+"""Tests that the examples in the help text are valid command lines."""
 
 import re
 import shlex
@@ -22,7 +22,7 @@ def examples(table: dict[str, CommandEntry]) -> Iterator[str]:
 
 
 def shoal_commands(example: str) -> Iterator[list[str]]:
-    """Those of `shoal` in a line of the shell; what other commands put into it is one word."""
+    """Yield the arguments of each `shoal` command in a shell line. A command substitution counts as one word."""
     inner = re.findall(r"[$<]\(([^)]*)\)", example)
     outer = re.split(r"&&|;|\|\|?(?=[^']*(?:'[^']*'[^']*)*$)|[<>]", re.sub(r"[$<]\([^)]*\)", "word", example))
     for part in (*inner, *outer):

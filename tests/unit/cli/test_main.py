@@ -1,4 +1,4 @@
-"""Whole command lines against canned answers: what is printed, and the exit code."""
+"""Tests the output and exit codes of whole commands against canned responses."""
 
 import importlib
 import json
@@ -93,7 +93,7 @@ def test_command_output_and_exit_code(
 def test_tables_show_human_readable_values(
     daemon: FakeDaemon, line: str, shown: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Programs get these fields by --format as they always were."""
+    """Tables are simplified, but scripts that use --format still get the raw values."""
     run(line.split())
     assert shown in capsys.readouterr().out
 

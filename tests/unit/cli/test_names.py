@@ -1,4 +1,4 @@
-"""Services, tasks and stacks where Docker has containers: what a name means, and what is said where it means nothing, or too much."""
+"""Tests container commands that are given a service, task or stack name, including unknown and ambiguous names."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -134,7 +134,7 @@ def test_names_refer_only_to_containers_without_a_manager(
         ("exec ", ["mailer", "proxy", "shop_db", "shop_web"]),
         ("stack ps ", ["shop"]),
         ("service rm p", ["proxy"]),
-        ("node ps ", ["id1", "id2", "other"]),  # two share a name
+        ("node ps ", ["id1", "id2", "other"]),  # two nodes share a hostname
     ],
 )
 def test_shell_completion_lists_matching_names(
@@ -155,14 +155,14 @@ def test_services_are_ordered_by_dependency_despite_cycle() -> None:
     web, db, cache = (service(name, f"shop_{name}", "shop") for name in ("a_web", "db", "cache"))
     web["Spec"]["DependsOn"] = [{"Service": "db"}]
     db["Spec"]["DependsOn"] = [{"Service": "cache"}]
-    cache["Spec"]["DependsOn"] = [{"Service": "a_web"}]  # a circle, which plans name
+    cache["Spec"]["DependsOn"] = [{"Service": "a_web"}]  # a cycle, reported when planning
     assert [one["ID"] for one in sort_by_dependencies([web, db, cache])] == ["cache", "db", "a_web"]
 
 
 def test_service_name_takes_precedence_over_container_id_prefix(
     daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Names such as db and cafe are beginnings of ids, too: `shoal stop db` must not stop somebody else's container."""
+    """Names such as db and cafe are also valid ID prefixes, and `shoal stop db` must not stop an unrelated container."""
     services = [service("s1", "db"), service("ab9", "web")]
     container = {"Id": "dbab" + "0" * 60, "Name": "/mailer", "Config": {"Labels": {}, "Tty": False}}
     daemon.answers |= {"GET /services": json_response(services)}

@@ -1,4 +1,4 @@
-"""`shoal node stats` and `node ok-to-stop` against canned answers."""
+"""Tests `shoal node stats` and `shoal node ok-to-stop` against canned responses."""
 
 import json
 from pathlib import Path
@@ -23,7 +23,7 @@ def node(id: str, state: str = "ready") -> dict[str, Any]:
 
 
 def test_stats_show_cpu_memory_and_disk_usage(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """The first look has no rates yet, and a node of an earlier release says nothing of its disk."""
+    """The first sample has no rates yet, and a node on an older release reports no disk usage."""
     looks = [
         {"nodes": {}, "disks": {"a": [GIB, 3 * GIB]}},
         {"nodes": {"a": [1.0, 2 * GIB]}, "disks": {"a": [GIB, 3 * GIB]}},

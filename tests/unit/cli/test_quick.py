@@ -1,4 +1,4 @@
-"""A line that is as it should be is read without click, and as click reads it."""
+"""Tests that the fast parser handles valid command lines exactly as click does."""
 
 import subprocess
 import sys
@@ -77,7 +77,7 @@ def test_invalid_arguments_and_help_fall_back_to_click(line: str) -> None:
     "line", ["version", "ps", "network ls", "run --rm -v /a:/b -p 80:80 busybox true", "exec web true"]
 )
 def test_common_commands_avoid_slow_imports(line: str) -> None:
-    """Each of these modules takes about as long as all of ours together."""
+    """Importing any one of these modules takes about as long as importing all of the CLI's own."""
     heavy = {"click", "re", "enum", "typing", "json", "socket", "collections", "contextlib", "datetime"}
     code = (
         f"import sys; sys.path = [p for p in sys.path if p]; import cli.main; cli.main.run({['-H', 'unix:///nowhere', *line.split()]!r})\n"

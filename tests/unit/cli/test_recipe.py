@@ -1,4 +1,4 @@
-"""The key `build` of services: in which order, with what."""
+"""Tests the `build` key of compose services: build order and inputs."""
 
 import os
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""`shoal registry` against canned answers."""
+"""Tests `shoal registry` against canned responses."""
 
 import json
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""A daemon of an earlier release: nothing is sent that it would leave out, and commands that it lacks get a sentence."""
+"""Tests the CLI against an older daemon: fields that it would drop are not sent, and unsupported commands fail with a clear error."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Flags of `run` → the body of POST /containers/create."""
+"""Tests translating the flags of `run` to the body of POST /containers/create."""
 
 import json
 from pathlib import Path
@@ -26,7 +26,7 @@ def request_body(*args: str) -> dict[str, Any]:
 
 
 def changed_fields(*args: str) -> dict[str, Any]:
-    """What the flags add to the plain request."""
+    """Return the fields that differ from the default request."""
     return {key: value for key, value in request_body(*args).items() if DEFAULT_BODY.get(key) != value}
 
 

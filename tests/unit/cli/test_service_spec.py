@@ -1,4 +1,4 @@
-"""Flags of `service create` and `service update` → the ServiceSpec."""
+"""Tests translating the flags of `service create` and `service update` to a ServiceSpec."""
 
 from typing import Any
 

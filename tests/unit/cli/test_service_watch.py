@@ -1,4 +1,4 @@
-"""Following a service: when it counts as converged, and when waiting ends with an error."""
+"""Tests waiting for a service to converge, and the conditions under which waiting fails."""
 
 from types import SimpleNamespace
 from typing import Any
@@ -17,7 +17,7 @@ PollResult = tuple[str, dict[str, Any]]
 
 
 class ScriptedClient:
-    """A client whose answers come from a list: per look (how the service is doing, status of the update)."""
+    """Returns one (health state, update status) pair per poll, and repeats the last one."""
 
     def __init__(self, *looks: PollResult) -> None:
         self._looks = list(looks)
@@ -36,7 +36,7 @@ class ScriptedClient:
 
 @pytest.fixture(autouse=True)
 def clock(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Time passes only in sleep, a second each. Tasks have to stay up for three."""
+    """Advance a fake clock by one second per sleep, and require tasks to stay up for three."""
     monkeypatch.setenv("SHOAL_SERVICE_MONITOR", "3")
     now = [100.0]
     monkeypatch.setattr(watch.time, "monotonic", lambda: now[0])
@@ -71,7 +71,7 @@ def test_unschedulable_tasks_are_reported_after_update(capsys: pytest.CaptureFix
 
 
 def test_update_awaiting_approval_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
-    """Once all tasks are up: the service may have been scaled meanwhile."""
+    """The wait ends only once all tasks are up, because the service may have been scaled in the meantime."""
     waits = {"State": "paused", "Message": "the others wait for approval"}
     run_watcher(("changing", waits), ("well", waits))
     assert "exit 1" in capsys.readouterr().out
@@ -121,7 +121,10 @@ def test_ctrl_c_leaves_operation_running_in_background(
 
 
 def legacy_manager(*tasks: str, mode: str = "Replicated", update: str = "") -> Any:
-    """A manager of the last release, which only counts. `tasks`: "SLOT STATE DESIRED", the oldest first."""
+    """Return a client for a manager of the previous release, which reports counts but no health.
+
+    `tasks` are "SLOT STATE DESIRED", oldest first.
+    """
     found = [
         {"Slot": int(slot), "DesiredState": wish, "Status": {"State": state}, "CreatedAt": number}
         for number, (slot, state, wish) in enumerate(map(str.split, tasks))

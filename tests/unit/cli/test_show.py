@@ -1,4 +1,4 @@
-"""Tables, units, ports, usage and lists as text."""
+"""Tests formatting and parsing of tables, units, ports, resource usage and progress output."""
 
 import io
 import json
@@ -187,7 +187,7 @@ MESSAGES = [
 
 
 class FakeTerminal(io.StringIO):
-    """A terminal."""
+    """Captures output while pretending to be a TTY."""
 
     def isatty(self) -> bool:
         return True
@@ -196,7 +196,7 @@ class FakeTerminal(io.StringIO):
         return 2
 
     def told(self) -> str:
-        """Since it was asked last; "↑2 " where it went up and erased what was there."""
+        """Return and clear the captured output. "↑2 " marks moving the cursor up two lines and erasing them."""
         found = re.sub(r"\033\[(\d)A\r\033\[J", r"↑\1 ", re.sub(r"\033\[\?7[lh]", "", self.getvalue()))
         self.seek(0)
         self.truncate()
@@ -239,7 +239,7 @@ def test_live_area_is_redrawn_after_terminal_resize(monkeypatch: pytest.MonkeyPa
 def test_status_lines_respect_no_color_and_dumb_terminal(
     variable: str, told: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A terminal that can do nothing has what a pipe has."""
+    """A dumb terminal gets the same output as a pipe."""
     monkeypatch.setenv(variable, "dumb")
     monkeypatch.setattr("sys.stderr", screen := FakeTerminal())
     lines = StatusLines(["a", "bcd"])

@@ -1,4 +1,4 @@
-"""What a file says that is no YAML: the mistake, not what the parser expected."""
+"""Tests that YAML syntax errors describe the user's mistake instead of what the parser expected."""
 
 import pytest
 

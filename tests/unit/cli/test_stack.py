@@ -1,4 +1,4 @@
-"""`shoal up` and its kin without a cluster: which project is meant, what is said of plans, and of services on their way."""
+"""Tests `shoal up` and related commands without a cluster: project discovery, plan output and waiting for services."""
 
 import json
 from contextlib import nullcontext
@@ -155,7 +155,7 @@ def test_rollback_is_a_failure_only_for_services_the_deploy_updated(action: str,
 def test_wait_requires_new_tasks_to_stay_up(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """As long as at `service create`, and after it is said for how long something goes on."""
+    """The stability period is the same as for `service create`. Long waits report the elapsed time."""
     now, ended = [0.0], [False]
     monkeypatch.setattr(watching.time, "monotonic", lambda: now[0])
     monkeypatch.setattr(watching.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
@@ -194,7 +194,7 @@ def test_wait_requires_new_tasks_to_stay_up(
 def test_detached_up_returns_once_containers_have_started(
     monkeypatch: pytest.MonkeyPatch, state: str, why: str, seconds: int, end: str
 ) -> None:
-    """An image may take its time, but nobody waits for a node that is missing."""
+    """The command waits for a slow image pull, but only briefly for an unschedulable task."""
     now = [0.0]
     monkeypatch.setattr(watching.time, "monotonic", lambda: now[0])
     monkeypatch.setattr(watching.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
@@ -238,7 +238,7 @@ def test_service_addresses_include_routes_and_published_ports() -> None:
 def test_urls_are_printed_after_proxies_are_ready(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], status: str
 ) -> None:
-    """A daemon of an earlier release does not know when that is."""
+    """An older daemon has no readiness endpoint, so the URLs are printed without waiting."""
     told = {"GET /services": json_response([{"Spec": {"Name": "shop_web"}, "URLs": ["https://shop.example.com"]}])}
     with fake_daemon(tmp_path, told | {"GET /shoal/v1/cluster/web/ready": json_response({}, status)}) as daemon:
         client = Client(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://")))
@@ -285,7 +285,7 @@ def test_wait_fails_if_service_is_removed() -> None:
 
 
 def test_client_resolves_images_and_registry_for_older_daemon(tmp_path: Path) -> None:
-    """It says so in what it is asked once. The one before that knows no stacks at all."""
+    """The client detects the older release from a single /info request. A still older daemon has no stack API at all."""
     info = {"Name": "one", "Swarm": {"NodeID": "n1", "Nodes": 2}, "RegistryConfig": {"Own": "localhost:5000"}}
     said = {"/info": info, "/distribution/busybox/json": {"Descriptor": {"digest": "sha256:1"}}}
     said |= {"/services": [{"Spec": {"Name": "shop_web"}}]}

@@ -1,4 +1,4 @@
-"""`shoal swarm ca` and `join-token` against canned answers, and how far nodes have followed to a new root."""
+"""Tests `shoal swarm ca`, `rotate-key` and `join-token` against canned responses, including rotation progress."""
 
 import json
 from collections.abc import Callable, Iterator

@@ -1,4 +1,4 @@
-"""Lists of tasks: why one failed is to be read on every width."""
+"""Tests that task lists show the full error message at any terminal width."""
 
 import os
 import sys

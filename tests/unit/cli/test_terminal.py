@@ -1,4 +1,4 @@
-"""Frames, detach keys, switches, and the pump between streams."""
+"""Tests stream demultiplexing, detach keys, boolean flags with values, and copying between attached streams."""
 
 import os
 import socket

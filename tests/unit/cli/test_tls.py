@@ -1,4 +1,4 @@
-"""TCP with mutual TLS: certificates are shown and checked, and attached streams work over it."""
+"""Tests the client over TCP with mutual TLS, including attached streams."""
 
 import datetime
 import socket
@@ -21,7 +21,7 @@ from tests.unit.cli.fake import frame, json_response
 
 
 def make_certificate(folder: Path) -> TlsConfig:
-    """One self-signed certificate that is CA, server and client."""
+    """Create one self-signed certificate that serves as CA, server and client certificate."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "localhost")])
     now = datetime.datetime.now(datetime.UTC)
@@ -46,7 +46,7 @@ def make_certificate(folder: Path) -> TlsConfig:
 
 @contextmanager
 def tls_server(tls: TlsConfig, reply: bytes) -> Iterator[str]:
-    """Takes one connection, and answers it where its certificate is right."""
+    """Accept one connection, and send `reply` if the client certificate is valid."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(tls.cert, tls.key)
     context.load_verify_locations(tls.ca)

@@ -1,4 +1,4 @@
-"""`shoal who-uses` against canned answers."""
+"""Tests `shoal who-uses` against canned responses."""
 
 import json
 from pathlib import Path
@@ -21,7 +21,7 @@ def no_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def run_who_uses(folder: Path, *args: str, nodes: int = 1, **answers: bytes) -> tuple[int, list[dict[str, Any]]]:
-    """Exit code, and the filters of the lists that were asked."""
+    """Run the command and return its exit code and the filters of its list requests."""
     known = {"GET /" + path.replace("__", "/"): found for path, found in answers.items()}
     (folder / "fake.sock").unlink(missing_ok=True)
     info = json_response({"Name": "a", "Swarm": {"Nodes": nodes}})

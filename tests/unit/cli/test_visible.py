@@ -1,4 +1,4 @@
-"""What others wrote, as people see it; programs get it as it is."""
+"""Tests that control characters in untrusted text are escaped for display, but not in machine-readable output."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""What people see of a cluster's volumes."""
+"""Tests the columns of the cluster volume list."""
 
 from datetime import UTC, datetime, timedelta
 from typing import Any

@@ -1,4 +1,4 @@
-"""What event loops do on every version of Python."""
+"""Tests asyncio behavior that must be the same on all supported Python versions."""
 
 import asyncio
 import asyncio.sslproto

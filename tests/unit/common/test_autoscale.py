@@ -1,4 +1,4 @@
-"""Rules by which the number of tasks follows the load, as users write them."""
+"""Tests parsing autoscaling rules."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The backup's file: what goes in comes out, and nothing else is taken for it."""
+"""Tests the cluster backup file format: round trips, encryption and rejection of invalid files."""
 
 import hashlib
 

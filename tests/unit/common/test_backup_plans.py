@@ -1,4 +1,4 @@
-"""Plans for backups, as labels and compose files have them."""
+"""Tests parsing backup plans from labels and compose files."""
 
 from typing import Any
 

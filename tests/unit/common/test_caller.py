@@ -1,4 +1,4 @@
-"""Who asks, on its way from a daemon to its manager."""
+"""Tests forwarding the caller's identity from a daemon to its manager."""
 
 from contextvars import copy_context
 

@@ -1,3 +1,5 @@
+"""Tests .dockerignore pattern matching."""
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,4 +1,4 @@
-"""write_file replaces in one step and leaves nothing beside."""
+"""Tests atomic file writes, ID formats and name validation."""
 
 import os
 import stat

@@ -1,4 +1,4 @@
-"""Filters of list endpoints."""
+"""Tests the filters of list endpoints."""
 
 import pytest
 
@@ -40,9 +40,8 @@ def test_absent_filters_match_everything() -> None:
 def test_names_match_by_regex_and_ids_by_prefix() -> None:
     filters = Filters({"name": ["^we", "[", "(?=d)", "a+b", "ueu"], "id": ["ab"], "dangling": ["1"]})
     assert all(filters.matches_regex("name", name) for name in ("web", "[", "aab", "queue", "a+b"))
-    assert not any(
-        filters.matches_regex("name", name) for name in ("db", "a[b")
-    )  # what is no expression is a whole name
+    # an invalid regex must match the whole name
+    assert not any(filters.matches_regex("name", name) for name in ("db", "a[b"))
     assert filters.matches_prefix("id", "abc")
     assert not filters.matches_prefix("id", "cab")
     assert filters.flag("dangling") is True

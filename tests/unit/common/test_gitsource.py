@@ -1,4 +1,4 @@
-"""Which addresses mean a git repository, and how it is fetched."""
+"""Tests recognizing Git URLs and the commands that fetch them."""
 
 from pathlib import Path
 

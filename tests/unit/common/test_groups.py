@@ -1,4 +1,4 @@
-"""What the groups of a provider's users may."""
+"""Tests mapping identity provider groups to roles."""
 
 from common.groups import parse_group_mapping, role_for_groups
 

@@ -1,4 +1,4 @@
-"""Errors of handlers as answers; streams whose clients or servers go away."""
+"""Tests mapping handler errors to responses, and streams whose client disconnects or whose server shuts down."""
 
 import asyncio
 import socket
@@ -193,7 +193,7 @@ async def test_client_that_connects_during_shutdown_does_not_hang(tmp_path: Path
         client.setblocking(False)
         client.connect(str(tmp_path / "s"))
         client.send(b"GET / HTTP/1.0\r\n\r\n")
-        for _ in range(turns):  # of the event loop: it takes some from accepting a connection to its handler
+        for _ in range(turns):  # reaching the handler takes several loop iterations
             await asyncio.sleep(0)
         await http.shutdown_server(runner)
         async with asyncio.timeout(60):

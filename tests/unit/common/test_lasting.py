@@ -1,4 +1,4 @@
-"""Background work that fails begins anew, and the daemon goes on."""
+"""Tests that supervised background work restarts after system errors."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""International names for people's eyes."""
+"""Tests displaying internationalized domain names."""
 
 import pytest
 
@@ -28,9 +28,9 @@ def test_punycode_names_are_displayed_as_unicode(name: str) -> None:
 @pytest.mark.parametrize(
     "name",
     [
-        "аррӏе.example",  # Cyrillic alone, and all of it like Latin
-        "pаypal.example",  # one Cyrillic letter among Latin ones
-        "gıthub.example",  # a letter of its own without a dot
+        "аррӏе.example",  # all Cyrillic, but looks Latin
+        "pаypal.example",  # one Cyrillic letter in a Latin name
+        "gıthub.example",  # dotless i
         "a\u202eb.example",
         "a\u200db.example",
         "a\x1bü.example",

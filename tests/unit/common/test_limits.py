@@ -1,4 +1,4 @@
-"""Limits: what is refused, and how it is said."""
+"""Tests input limits and their error messages."""
 
 import re
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""What a log's lines say of themselves."""
+"""Tests the node field of log entries and the filtering of aiohttp's log messages."""
 
 import json
 import subprocess

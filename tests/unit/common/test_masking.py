@@ -1,4 +1,4 @@
-"""Accounts in addresses are shown nowhere."""
+"""Tests masking credentials in URLs."""
 
 import json
 import subprocess

@@ -1,4 +1,4 @@
-"""The subnets that a machine is in, by the kernel's table of routes."""
+"""Tests reading a host's directly connected subnets from the kernel routing table."""
 
 from pathlib import Path
 

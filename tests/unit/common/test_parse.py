@@ -1,4 +1,4 @@
-"""parse_json: what Docker's decoder takes is taken, what is wrong is named."""
+"""Tests that JSON request parsing accepts what Docker's decoder accepts and reports precise errors."""
 
 import json
 
@@ -114,7 +114,7 @@ def test_swarm_spelling_survives_a_round_trip() -> None:
     assert msgspec.msgpack.decode(packed, type=Service).spec == spec
 
 
-@settings(max_examples=40, suppress_health_check=[HealthCheck.too_slow])  # also on a busy machine
+@settings(max_examples=40, suppress_health_check=[HealthCheck.too_slow])  # tolerate a busy machine
 @given(
     st.recursive(
         st.none() | st.booleans() | st.integers() | st.text(), lambda v: st.lists(v) | st.dictionaries(st.text(), v)

@@ -1,4 +1,4 @@
-"""Why a request came to nothing, in words for people."""
+"""Tests human-readable descriptions of request errors."""
 
 import aiohttp
 import pytest

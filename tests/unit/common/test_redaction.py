@@ -1,4 +1,4 @@
-"""What the role view does not see, wherever an answer has it."""
+"""Tests redacting secrets from responses for the view role."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""References are completed and shown short as Docker's own library does."""
+"""Tests that image references are normalized and shortened as in Docker's reference library."""
 
 import pytest
 

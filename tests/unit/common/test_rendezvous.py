@@ -1,4 +1,4 @@
-"""Who offers and who asks meet, whoever comes first."""
+"""Tests that a rendezvous works whether the producer or the consumer arrives first."""
 
 import asyncio
 

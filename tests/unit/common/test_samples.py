@@ -1,4 +1,4 @@
-"""The sum of metrics that a selector names, on pages that programs have for Prometheus."""
+"""Tests summing the samples that match a selector in Prometheus text format."""
 
 import pytest
 

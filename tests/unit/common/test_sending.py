@@ -1,4 +1,4 @@
-"""Requests that are passed on for others."""
+"""Tests the retry behavior of forwarded requests."""
 
 import aiohttp
 import pytest

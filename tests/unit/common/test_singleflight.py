@@ -1,4 +1,4 @@
-"""Rounds: callers share them, and never one that began before they called."""
+"""Tests that concurrent callers share a run, but never one that started before their call."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Whose subordinate ids containers' users get."""
+"""Tests looking up subordinate ID ranges for user namespace remapping."""
 
 from pathlib import Path
 
@@ -21,9 +21,9 @@ def find_subids(folder: Path, setting: str, users: str = USERS, groups: str = GR
     ("setting", "found"),
     [
         ("", None),
-        ("default", Subids(200000, 210000)),  # the first range that is long enough
+        ("default", Subids(200000, 210000)),  # the first sufficiently large range
         ("dockremap", Subids(200000, 210000)),
-        ("root", Subids(300000, 310000)),  # by number in one file, by name in the other
+        ("root", Subids(300000, 310000)),  # by UID in subuid, by name in subgid
         ("0:0", Subids(300000, 310000)),
         ("nobody:team", Subids(400000, 500000)),
     ],

@@ -1,4 +1,4 @@
-"""Go's templates as Docker's users write them, and what those of others may cost."""
+"""Tests Go templates as used with Docker, and the resource limits for untrusted templates."""
 
 import time
 

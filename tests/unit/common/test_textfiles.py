@@ -1,4 +1,4 @@
-"""Files as people's editors and shells save them."""
+"""Tests decoding user-supplied text files with various encodings and line endings."""
 
 import codecs
 import re

@@ -1,4 +1,4 @@
-"""Labels of Traefik as people write them → web addresses, and what is said of the rest."""
+"""Tests translating Traefik labels to routes, and the warnings for unsupported labels."""
 
 import re
 
@@ -12,7 +12,7 @@ HTTP_LABEL_PREFIX = "traefik.http."
 
 
 def parse_labels(text: str) -> TraefikRoutes:
-    """`text`: a label a line, without traefik.http. in front."""
+    """Parse one label per line, adding the prefix `traefik.http.` unless the label starts with `traefik`."""
     lines = [line.strip() for line in text.strip().splitlines()]
     return translate_labels(
         frozenset(
@@ -204,7 +204,7 @@ def test_separate_http_and_https_routers_serve_both_schemes() -> None:
     ],
 )  # fmt: skip
 def test_router_is_dropped_if_translation_could_widen_access(labels: str, why: str) -> None:
-    """A router with a part that is not understood gives no address. Others do."""
+    """A router with an unsupported part yields no route. Other routers are unaffected."""
     made = parse_labels(f"routers.a.rule=Host(`a.example`)\nrouters.b.rule=Host(`b.example`)\nrouters.a.{labels}")
     assert [address.host for address in made.addresses] == ["b.example"]
     assert made.notes == (f"traefik.http.routers.a gives no web address: {why}",)

@@ -1,4 +1,4 @@
-"""Other people's certificates, as Docker and curl take them."""
+"""Third-party certificates are accepted on the same terms as in Docker and curl."""
 
 import ssl
 from pathlib import Path
@@ -8,7 +8,7 @@ from tests.harness.certificates import self_signed_with_openssl
 
 
 def test_private_ca_generated_by_openssl_is_trusted(tmp_path: Path) -> None:
-    """Its CA lacks the extensions that a strict check asks for."""
+    """The CA certificate lacks the extensions that strict verification requires."""
     ca, key = self_signed_with_openssl(tmp_path, "reg.test", "DNS:reg.test")
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(ca, key)
@@ -17,7 +17,7 @@ def test_private_ca_generated_by_openssl_is_trusted(tmp_path: Path) -> None:
 
 
 def perform_handshake(client: ssl.SSLContext, server: ssl.SSLContext, name: str) -> None:
-    """A handshake in memory. Raises SSLCertVerificationError."""
+    """Perform a TLS handshake in memory. Raises SSLCertVerificationError."""
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = [client.wrap_bio(down, up, server_hostname=name), server.wrap_bio(up, down, server_side=True)]
     while ends:

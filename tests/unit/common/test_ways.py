@@ -1,4 +1,4 @@
-"""Circles and ways among names."""
+"""Tests cycle detection and path finding in directed graphs."""
 
 from itertools import pairwise
 

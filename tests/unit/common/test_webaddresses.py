@@ -91,7 +91,7 @@ def test_project_service_with_one_http_port_gets_localhost_route() -> None:
     as_project = {COMPOSE_MODE_LABEL: ""}
     assert all_routes(spec_with_ports(8000, **as_project)) == (WebRoute(host="my-web.shop.localhost", port=8000),)
     assert all_routes(spec_with_ports(8000)) == ()
-    assert all_routes(spec_with_ports(5432, **as_project)) == ()  # no browser speaks to PostgreSQL
+    assert all_routes(spec_with_ports(5432, **as_project)) == ()  # PostgreSQL does not serve HTTP
     assert all_routes(spec_with_ports(80, 81, **as_project)) == ()
 
 

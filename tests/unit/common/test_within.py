@@ -1,4 +1,4 @@
-"""Waiting for an event for a while."""
+"""Tests waiting for an event with a timeout."""
 
 import asyncio
 import time
@@ -20,7 +20,7 @@ async def test_event_set_at_the_deadline_is_not_lost() -> None:
     event = asyncio.Event()
     asyncio.get_running_loop().call_later(0.001, event.set)
     waiting = asyncio.ensure_future(wait_event(0.001, event))
-    await asyncio.sleep(0)  # the wait has begun
+    await asyncio.sleep(0)  # let the wait start
     time.sleep(0.01)  # noqa: ASYNC251 - both are due in one turn of the loop
     assert await waiting
 
@@ -32,7 +32,7 @@ async def test_long_wait_returns_early_to_recheck_the_wall_clock(monkeypatch: py
 
 
 async def test_wait_always_yields_to_the_event_loop() -> None:
-    """Also where there is nothing to wait for."""
+    """The wait yields even if the event is already set."""
     event = asyncio.Event()
     event.set()
     asyncio.get_running_loop().call_soon((others := asyncio.Event()).set)

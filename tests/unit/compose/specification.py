@@ -1,6 +1,7 @@
-"""The keys of the compose specification, each with a value that makes sense: what tests ask of every one of them.
+"""Lists every key of the Compose specification with a valid sample value.
 
-Read from the specification's schema (compose-spec.json of compose-spec/compose-go), with `pre_start`, which came after it.
+The keys come from the specification's schema (compose-spec.json in compose-spec/compose-go), plus `pre_start`, which was added
+later.
 """
 
 from typing import Any
@@ -32,7 +33,7 @@ _ROLLOUT: Keys = {
 }
 _THROTTLE: Keys = {"path": "/dev/sda", "rate": 1000}
 
-# place → what has to stand beside its keys, and the keys. "NAME" in a place is any name, "[]" an entry of a list.
+# Section path → (required sibling keys, keys to test). In a path, "NAME" is any name and "[]" is a list entry.
 KEYS_BY_SECTION: dict[str, tuple[Keys, Keys]] = {
     "services.NAME": (
         {"image": "x"},

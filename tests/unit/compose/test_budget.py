@@ -1,4 +1,4 @@
-"""Small files that describe large projects."""
+"""Tests the limits on small compose files that expand into huge projects."""
 
 from pathlib import Path
 

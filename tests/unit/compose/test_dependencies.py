@@ -1,4 +1,4 @@
-"""depends_on, what follows from it for others, and folders that hold a service at a node."""
+"""Tests `depends_on`, its effect on the dependencies, and bind mounts that pin a service to a node."""
 
 from pathlib import Path
 from typing import Any
@@ -77,7 +77,7 @@ def test_dependency_on_service_in_inactive_profile_is_not_an_error(tmp_path: Pat
 
 @pytest.mark.parametrize("key", ["depends_on", "links"])
 def test_misspelled_dependency_is_rejected_only_in_projects(tmp_path: Path, key: str) -> None:
-    """docker compose refuses it, `docker stack deploy` does not."""
+    """`docker compose` rejects an unknown dependency, but `docker stack deploy` does not."""
     (tmp_path / "compose.yaml").write_text(
         f"services: {{a: {{image: x, {key}: [bd]}}, db: {{image: x, profiles: [p]}}}}"
     )

@@ -1,4 +1,4 @@
-"""Services that a compose file extends, and files that it includes."""
+"""Tests `extends` and `include` in compose files."""
 
 from pathlib import Path
 from typing import Any
@@ -10,7 +10,7 @@ from common.errors import InvalidArgument
 
 
 def load_services(tmp_path: Path, **files: str) -> dict[str, Any]:
-    """Of `compose`, beside the other files. "__" in a name is a slash."""
+    """Write the files and return the services of `compose`. "__" in a file name stands for a slash."""
     for name, text in files.items():
         path = tmp_path / f"{name.replace('__', '/')}.yaml"
         path.parent.mkdir(exist_ok=True)

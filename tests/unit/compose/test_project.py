@@ -1,4 +1,4 @@
-"""A whole project: everything that is wrong with it comes at once, each at its key."""
+"""Translating a project reports all errors together, each with the path of its key."""
 
 from typing import Any
 
@@ -12,7 +12,7 @@ from common.volumelabels import parse_placement_spec
 
 
 def translation_errors(**sections: Any) -> list[tuple[str, str]]:
-    """(place, sentence)"""
+    """Return (key path, message) for each error in the project."""
     return [(fault.where, fault.message) for fault in translate_project("shop", sections).faults]
 
 

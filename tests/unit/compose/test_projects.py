@@ -1,4 +1,4 @@
-"""What `shoal up` reads as `docker compose` does, where `docker stack deploy` reads something else."""
+"""`shoal up` follows `docker compose` in the cases where `docker stack deploy` interprets a file differently."""
 
 from pathlib import Path
 from typing import Any
@@ -20,7 +20,7 @@ def load_project(folder: Path, text: str, *services: str, name: str = "", **shel
 
 
 def service_spec(folder: Path, lines: str, rest: str = "") -> dict[str, Any]:
-    """The ServiceSpec of one with these lines."""
+    """Return the ServiceSpec of a service with the given compose keys."""
     found = load_project(folder, f"services: {{a: {{image: x, {lines}}}, db: {{image: x}}}}\n{rest}")
     made = translate_project("shop", normalize_project(found.compose))
     assert made.faults == []
@@ -50,7 +50,7 @@ def container_spec(folder: Path, lines: str, rest: str = "") -> dict[str, Any]:
 def test_string_command_is_split_like_the_docker_clients(
     tmp_path: Path, command: str, of_project: list[str] | None, of_stack: list[str] | None
 ) -> None:
-    """What the real clients make of them: go-shellwords, and Google's shlex."""
+    """The expected values match the parsers of the real clients: go-shellwords and Google's shlex."""
     (tmp_path / "compose.yaml").write_text(f"services:\n  a:\n    image: x\n    command: |-\n      {command}\n")
     for as_project, expected in ((True, of_project), (False, of_stack)):
         compose = load_compose([str(tmp_path / "compose.yaml")], {}, as_project=as_project)

@@ -1,4 +1,4 @@
-"""Each key of the compose specification is kept, left out with a message, or refused with its place and the reason: as the manual says."""
+"""Each key of the Compose specification is supported, ignored with a warning, or rejected with a reason, as the manual documents."""
 
 import json
 import re
@@ -18,12 +18,13 @@ from tests.unit.compose.specification import KEYS_BY_SECTION
 MANUAL = Path(__file__).parents[3] / "docs/reference/compose.md"
 KEPT, NO_DIFFERENCE, LEFT_OUT, REFUSED = "kept", "no difference", "left out", "refused"
 CASES = [(place, key) for place, (_, keys) in KEYS_BY_SECTION.items() for key in keys]
+# key → key it replaces
 REPLACED_KEYS = {
     "device_ids": "count",
     "content": "file",
     "environment": "file",
     "external": "file",
-}  # key → what it replaces
+}
 
 
 def base_project() -> dict[str, Any]:
@@ -41,7 +42,7 @@ def base_project() -> dict[str, Any]:
 
 
 def merge_at_path(found: dict[str, Any], place: str, entry: dict[str, Any]) -> None:
-    """`entry` at its place in the project, with what is around it."""
+    """Merge `entry` into the project at the path `place`, creating parent sections as needed."""
     parts = place.replace("NAME", "a").split(".") if place else []
     target: Any = found
     for part, after in pairwise((*parts, "")):
@@ -55,7 +56,7 @@ def merge_at_path(found: dict[str, Any], place: str, entry: dict[str, Any]) -> N
 
 
 def sample_project(place: str, key: str = "") -> dict[str, Any]:
-    """A project with what has to be there, and with the key."""
+    """Return a project with the section's required keys, plus `key` if given."""
     beside, keys = KEYS_BY_SECTION[place]
     found = base_project()
     inner = place.startswith("services.NAME.volumes.[].")
@@ -76,7 +77,7 @@ def sample_project(place: str, key: str = "") -> dict[str, Any]:
 
 
 def outcome(folder: Path, given: dict[str, Any]) -> tuple[Any, TranslatedProject]:
-    """What the file comes to. Raises what a deploy says."""
+    """Return (comparable specs and file contents, full translation). Raises the same errors as a deployment."""
     (folder / "compose.yaml").write_text(json.dumps(given))
     compose, _ = apply_profiles(load_compose([str(folder / "compose.yaml")], {"HELD": "x"}, as_project=True), "")
     found = translate_project("shop", normalize_project(compose))
@@ -84,7 +85,7 @@ def outcome(folder: Path, given: dict[str, Any]) -> tuple[Any, TranslatedProject
 
 
 def classify_key(folder: Path, place: str, key: str) -> tuple[str, str]:
-    """What becomes of a key, and what is said of it."""
+    """Return how the key is handled, and the resulting warning or error message."""
     (folder / "held").write_text("A='1'\n")
     (folder / "spare").write_text("B=1\n")
     (folder / "more.yaml").write_text("services: {included: {image: x}}")
@@ -100,7 +101,7 @@ def classify_key(folder: Path, place: str, key: str) -> tuple[str, str]:
 
 
 def read_manual_table() -> dict[tuple[str, str], str]:
-    """(place, key) → what the table says of it."""
+    """Return the manual's table as a mapping of (section, key) to the documented behavior."""
     table = MANUAL.read_text()
     rows = re.findall(r"^\| (.*?) \| (`.*?) \| (.*?) \|$", table, re.MULTILINE)
     return {

@@ -1,4 +1,4 @@
-"""A folder and its copy, with the steps between them."""
+"""Provides a source directory and its replica for replication tests."""
 
 import os
 import stat
@@ -15,10 +15,10 @@ HASH_KEY = bytes(16)
 
 
 class ReplicaPair:
-    """A folder and its copy. A run is some passes, whose steps are then applied."""
+    """Holds a source directory and its replica. A run consists of several scan passes, whose steps are then applied."""
 
     def __init__(self, room: Path, *, timeless: bool = False, meanwhile: Callable[[], None] | None = None) -> None:
-        """`meanwhile`: what happens in the source once the last pass has cloned what it needs of it."""
+        """`meanwhile` is called to change the source after the last pass has cloned the files that it needs."""
         self.meanwhile = meanwhile
         self.room = room
         self.timeless = timeless
@@ -30,7 +30,7 @@ class ReplicaPair:
         self.their = self.look(self.copy)
 
     def look(self, folder: Path) -> Path:
-        """A list of what is there."""
+        """Scan a directory and return the path of its listing file."""
         self.runs += 1
         spool = self.room / f"spool{self.runs}"
         spool.mkdir()
@@ -64,7 +64,7 @@ class ReplicaPair:
             os.close(top)
 
     def passes(self, *changes: object) -> list[list[Path]]:
-        """The parts of each pass, between which the source changes."""
+        """Scan the source once, then again after each of `changes`. Return the spool files of each pass."""
         self.runs += 1
         folder = self.room / f"spool{self.runs}"
         folder.mkdir()
@@ -98,7 +98,7 @@ def apply_spool_files(folder: Path, parts: list[Path]) -> None:
 
 
 def describe_tree(folder: Path) -> dict[bytes, object]:
-    """All that is there, as far as a copy has to have it."""
+    """Return all content and metadata under a directory that a replica must preserve."""
     found: dict[bytes, object] = {}
     names: dict[int, list[bytes]] = {}
     top = os.fsencode(folder)

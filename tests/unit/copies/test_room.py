@@ -1,4 +1,4 @@
-"""How roughly managers hear of a node's free space."""
+"""A node reports its free space to the managers only after significant changes."""
 
 import os
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Copies that a node keeps: as they were or as they are to be, whatever is killed on the way."""
+"""A stored replica holds either the old or the new snapshot, regardless of when a crash occurs."""
 
 from collections.abc import AsyncIterator, Callable
 from datetime import UTC, datetime
@@ -129,13 +129,13 @@ async def test_initial_replica_is_valid_only_after_commit(pair: ReplicaPair, tmp
 
 
 async def test_run_cannot_continue_after_replica_is_dropped(pair: ReplicaPair, tmp_path: Path) -> None:
-    """Its steps are those from a state that is not there any more, or were not on disk."""
+    """The run's steps are relative to a state that no longer exists, or they never reached the disk."""
     copies = ReplicaStore(tmp_path / "copies")
     await send_snapshot(copies, pair.passes(), OLD)
     (part,) = pair.passes(replace_file_with_directory(pair))[1]
     await copies.prepare_for_sync("data")
     await copies.add_segment("data", "new", 1, part.stat().st_size, stream_file(part))
-    again = ReplicaStore(tmp_path / "copies")  # the machine was off for a moment
+    again = ReplicaStore(tmp_path / "copies")  # simulates a reboot
     await again.load()
     for shelf_ in (copies, again):
         await shelf_.delete("data")

@@ -1,4 +1,4 @@
-"""One folder made like another: whatever is changed in it, meanwhile or between two passes, and however often the steps are done again."""
+"""A replica matches its source, even if the source changes during or between passes and steps are applied repeatedly."""
 
 import mmap
 import os
@@ -72,7 +72,7 @@ def test_mmap_write_without_timestamp_change_is_replicated(pair: ReplicaPair, mo
 
         def sync(folder: int) -> None:
             syscalls.syncfs(folder)
-            memory[0] = 1  # from here on the page is dirty
+            memory[0] = 1  # the page is dirty from now on
             times.append(os.fstat(file.fileno()).st_ctime_ns)
 
         def write() -> None:
@@ -101,11 +101,11 @@ NAMES = ["a", "b", "a/x", "a/y", "b/x", "b/c", "b/c/z", "d"]
 
 
 def mutate_randomly(top: Path, dice: random.Random) -> None:
-    """Something that a program might do, if it is possible."""
+    """Apply one random file system operation, ignoring failures."""
     top = top.resolve()
     one, other = top / dice.choice(NAMES), top / dice.choice(NAMES)
     if any(os.path.realpath(path.parent) != str(path.parent) for path in (one, other)):
-        return  # a link on the way there leads out of the folder
+        return  # a symlink in the path could escape the directory
     with suppress(OSError, shutil.Error):
         match dice.randrange(10):
             case 0:
@@ -166,7 +166,7 @@ def read_descriptor(file: int) -> bytes:
 
 
 def apply_until_killed(folder: Path, parts: list[Path], dice: random.Random) -> None:
-    """Stop after some calls that change files."""
+    """Apply the steps, but crash after a random number of calls that modify files."""
     left = dice.randrange(30)
 
     def wrap_with_countdown(name: str) -> object:

@@ -1,4 +1,4 @@
-"""The server of `shoal dashboard` before a daemon that says what it was asked: who gets in, and what goes through."""
+"""Tests authentication and proxying in the `shoal dashboard` server, using a fake daemon that echoes requests."""
 
 import asyncio
 import json
@@ -55,7 +55,7 @@ def complete_deploy_request(name: str, body: dict[str, Any]) -> tuple[dict[str, 
 
 
 class Page:
-    """A browser that has the dashboard open; `path` may be a whole address."""
+    """Simulates a browser with the dashboard open. `path` may also be a full URL."""
 
     def __init__(self, address: str, session: ClientSession) -> None:
         self.address = URL(address)
@@ -65,7 +65,7 @@ class Page:
         return self.session.request(method, self.address.join(URL(path, encoded=True)), **options)
 
     async def enter(self) -> None:
-        """As the page does: browsers keep what is behind the # for themselves."""
+        """Exchange the ticket for a token, as the page does, because browsers do not send the URL fragment."""
         ticket = URL(self.address.fragment).query["ticket"]
         async with self.ask("/dashboard/session", "POST", json={"ticket": ticket}) as answer:
             assert (answer.status, [*answer.cookies]) == (200, []), await answer.text()
@@ -79,7 +79,7 @@ class Page:
 
 @asynccontextmanager
 async def open_dashboard(daemon: int) -> AsyncIterator[Page]:
-    """`daemon` is its port."""
+    """Start a dashboard server for the daemon on port `daemon`, and yield a browser page."""
     async with (
         open_daemon_proxy(parse_daemon_address(f"tcp://127.0.0.1:{daemon}")) as found,
         DashboardServer(found, BrowserAuth(), FILES, {"server": "lab"}, complete_deploy_request).open() as address,
@@ -106,7 +106,7 @@ async def test_login_url_authenticates_a_browser(page: Page) -> None:
     await page.enter()
     async with page.ask("/services") as answer:
         assert answer.status == 200
-    await page.enter()  # the same browser, again
+    await page.enter()  # the same browser logs in again
     async with page.ask("/dashboard/session") as answer:
         assert (await answer.json())["server"] == "lab"
 

@@ -1,4 +1,4 @@
-"""A small cluster for the dispatcher's tests: a service "web" on the networks "front" and ingress, and its tasks."""
+"""Defines a small cluster for the dispatcher tests: a service "web" on the "front" and ingress networks, and its tasks."""
 
 from common.model import (
     ContainerSpec,
@@ -55,7 +55,7 @@ CLUSTER = [Put(o) for o in (FRONT, INGRESS, HOST, KEY, WEB, make_node("n1", "192
 
 
 def make_web_task(number: int = 1, node: str = "n1", state: TaskState = TaskState.ASSIGNED, **fields: object) -> Task:
-    """Task t<number> of the service, on both networks."""
+    """Return the service's task t<number>, attached to both networks."""
     attachments = (
         NetworkAttachment(network_id="front", addresses=[f"10.0.1.{10 + number}/24"], aliases=["me"]),
         NetworkAttachment(network_id="ing", addresses=[f"10.0.0.{10 + number}/24"]),

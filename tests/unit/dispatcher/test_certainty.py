@@ -1,4 +1,4 @@
-"""A worker may rely on a sign of life once a quorum has said that the leader, who heard of it, led later than that."""
+"""A heartbeat is acknowledged only after a quorum confirms that the leader that received it was still the leader afterward."""
 
 from collections.abc import AsyncIterator
 

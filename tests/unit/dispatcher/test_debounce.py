@@ -1,4 +1,4 @@
-"""Debounced: a change after a quiet time is told at once, those of a burst together."""
+"""A change after an idle period is sent immediately, and the changes of a burst are sent together."""
 
 import asyncio
 

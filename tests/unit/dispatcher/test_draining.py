@@ -1,4 +1,4 @@
-"""Draining at the manager: who must have done what before a task may stop."""
+"""Tests which workers must confirm an endpoint update before the manager lets a task stop."""
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping
@@ -40,7 +40,7 @@ async def test_worker_is_caught_up_once_it_confirms_pending_changes() -> None:
     assert await is_still_pending(waiting), "it has not confirmed"
     worker.telling.record_applied(6)
     assert await is_still_pending(waiting), "not that"
-    worker.owes = True  # more changes: they are not waited for
+    worker.owes = True  # later changes are not awaited
     worker.telling.record_sent(8)
     worker.telling.record_applied(7)
     await waiting

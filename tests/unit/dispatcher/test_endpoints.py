@@ -1,4 +1,4 @@
-"""What others see of a service on a network."""
+"""Tests the endpoint that nodes receive for a service on a network."""
 
 import msgspec
 import pytest

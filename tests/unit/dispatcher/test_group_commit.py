@@ -1,4 +1,4 @@
-"""Nodes that arrive together are written together; each is written once, whatever happens to the others."""
+"""Concurrent node updates share commits. Each update is applied once, regardless of what happens to the others."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence

@@ -1,4 +1,4 @@
-"""Nodes are down only after a full grace period of silence, of which the judge heard every second."""
+"""A node is marked down only after a full grace period without heartbeats, during which the leader was able to receive them."""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 
@@ -31,7 +31,7 @@ class FakeClock:
 
 
 class FakePeerManagers:
-    """Another manager leads; it can be cut off."""
+    """Simulates the other managers. One of them is the leader, and it can be partitioned away."""
 
     def __init__(self) -> None:
         self.leading: str | None = "10.0.0.1:2377"
@@ -54,7 +54,7 @@ class FakePeerManagers:
 
 
 class LivenessHarness:
-    """A judge with a clock of its own; `look` lets time pass as the judge's loop does, `freeze` as a stopped process."""
+    """Runs the liveness check on a fake clock. `look` advances time in regular polls, and `freeze` simulates a suspended process."""
 
     def __init__(self, store: StateStore) -> None:
         self.store = store
@@ -252,7 +252,7 @@ def test_long_grace_period_allows_slower_heartbeats_in_large_clusters() -> None:
 
 
 async def test_grace_period_restarts_when_it_is_shortened(world: LivenessHarness) -> None:
-    """Workers beat as the longer one allowed until they have heard of it."""
+    """Workers keep using the heartbeat interval of the longer period until they learn of the change."""
     world.clock.now += 1
     world.liveness.account_for_stalls(50.0)
     world.clock.now += 2.5

@@ -1,5 +1,7 @@
-"""A node is told what it needs, once, and told when it is over. Whatever happens, what it was told adds up to what a new
-session would get."""
+"""A node receives each object that it needs once, and a removal when it no longer needs it.
+
+The incremental updates always add up to the full assignments that a new session would receive.
+"""
 
 from collections.abc import AsyncIterator
 from random import Random
@@ -43,7 +45,7 @@ replace = msgspec.structs.replace
 
 
 class FakeWorker:
-    """What a worker holds that takes every message in."""
+    """Tracks the assignments of a worker that applies every update."""
 
     def __init__(self, node_id: str, directory: SubscriptionIndex, store: StateStore) -> None:
         self.marked = 0
@@ -80,7 +82,7 @@ class AssignmentsHarness:
         self._events = store.watch()
 
     async def commit(self, *changes: Change) -> None:
-        """Commit, and let the directory hear of it."""
+        """Commit the changes and pass the resulting event to the session directory."""
         await self.store.commit(changes)
         event = await anext(self._events)
         for changed in event.changes:
@@ -90,7 +92,7 @@ class AssignmentsHarness:
         return FakeWorker(node_id, self.directory, self.store)
 
     async def put_guest(self, *networks: str) -> None:
-        """One container of a user on node n1, on these networks."""
+        """Attach one standalone container on node n1 to the given networks."""
         node = self.store.view().get(Node, "n1")
         assert node is not None
         await self.commit(
@@ -155,7 +157,7 @@ async def test_task_shutdown_and_backend_withdrawal_share_one_message(world: Ass
     running = world.store.view().get(Task, "t1")
     assert running is not None
     await world.store.commit([Put(replace(running, desired_state=TaskState.SHUTDOWN))])
-    worker.set.mark_dirty("tasks", "t1")  # by an earlier change: the directory has not yet followed this one
+    worker.set.mark_dirty("tasks", "t1")  # marked by an earlier change; this one is not processed yet
     changed, _ = worker.hear()
     assert list(changed.tasks) == ["t1"]
     assert [changed.endpoints[f"web/{id}"].backends[0].ready for id in ("ing", "front")] == [False, False]

@@ -1,4 +1,4 @@
-"""Who a node is told of, so that its containers reach others: on its networks, on other nodes, as long as they are there."""
+"""A node receives the remote peers on each of its networks for as long as they exist, so that its containers can reach them."""
 
 from random import Random
 

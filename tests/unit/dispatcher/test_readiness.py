@@ -1,4 +1,4 @@
-"""A manager that hears no answer from its store may not serve; one that is merely busy may."""
+"""A manager is not ready if its store does not respond, but stays ready if it is only busy."""
 
 import asyncio
 import time
@@ -30,7 +30,7 @@ async def test_unresponsive_store_is_detected() -> None:
 
 
 async def test_busy_event_loop_does_not_fail_readiness() -> None:
-    """Each turn of the loop takes longer than the store may take to answer, and the answer takes several turns."""
+    """Each event loop iteration takes longer than the store timeout, and the response needs several iterations."""
     answered = 0
 
     async def barrier() -> None:

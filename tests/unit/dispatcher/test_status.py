@@ -1,4 +1,4 @@
-"""Statuses go forward only, and only from the task's own node."""
+"""A task's status only moves forward, and only the task's own node can report it."""
 
 import asyncio
 import time
@@ -64,7 +64,7 @@ async def test_reports_of_other_nodes_and_unknown_tasks_are_ignored() -> None:
 
 
 class ConflictingStore(StateStore):
-    """Somebody else changes a task right before the first commits."""
+    """Injects a conflicting task write before each of the first few commits."""
 
     meddle = 3
 

@@ -1,4 +1,4 @@
-"""What nodes say that they have of volumes."""
+"""Tests how the manager stores the volume states that nodes report."""
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
@@ -41,7 +41,7 @@ async def test_empty_state_is_stored_only_for_the_primary() -> None:
 
 
 class ConflictingStore(StateStore):
-    """Somebody else changes a home right before the first commits."""
+    """Injects a conflicting placement write before each of the first few commits."""
 
     meddle = 2
 

@@ -1,4 +1,4 @@
-"""What nodes are told for web addresses, beside the services' endpoints."""
+"""Tests the proxy configuration and certificates that nodes receive in addition to service endpoints."""
 
 from datetime import datetime, timedelta
 
@@ -28,7 +28,7 @@ CUSTOM_ROUTE = WebRoute(host="shop.example.com", certificate="pem", accounts="pe
 
 
 def make_pem_bundle(name: str) -> bytes:
-    """A key and a certificate, as people keep them in one file."""
+    """Return a private key and a self-signed certificate in one PEM file."""
     key, subject = ec.generate_private_key(ec.SECP256R1()), x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     builder = x509.CertificateBuilder(subject, subject, key.public_key(), 1, EPOCH, datetime.max - timedelta(days=900))
     made = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=False).sign(

@@ -1,4 +1,4 @@
-"""For how long a registry is tried again."""
+"""Tests how often a failed registry connection is retried."""
 
 from typing import Any, cast
 

@@ -1,4 +1,4 @@
-"""Where registries are asked, by which account, and what their refusals mean."""
+"""Tests registry endpoint selection, credential headers and the translation of registry errors."""
 
 import base64
 import json

@@ -1,4 +1,4 @@
-"""Manifests as registries have them: others wrote them, some long ago."""
+"""Tests parsing of manifests written by other tools, including old ones."""
 
 import json
 from typing import Any
@@ -27,7 +27,7 @@ def test_legacy_config_media_types_are_accepted(kind: str) -> None:
 
 
 def test_null_fields_are_treated_as_absent() -> None:
-    """So Go's programs read it, and some write it."""
+    """Go programs treat null as absent, and some of them write it."""
     entry = {"mediaType": MANIFEST_TYPE, "digest": DIGEST, "size": 2, "annotations": None}
     entries = [
         entry | {"platform": None},

@@ -1,4 +1,4 @@
-"""Messages of transfers: statuses are all told, figures only the newest of each layer."""
+"""A transfer reports every status message, but only the latest byte count of each layer."""
 
 import asyncio
 

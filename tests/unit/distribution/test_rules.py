@@ -1,4 +1,4 @@
-"""Challenges, platforms and pauses: the pure rules of the client."""
+"""Tests the registry client's pure logic: authentication challenges, platform selection and retry backoff."""
 
 from datetime import UTC, datetime
 

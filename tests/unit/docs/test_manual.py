@@ -1,4 +1,4 @@
-"""The manual holds together: links lead somewhere, pages made from the code are up to date, every page can be found from the README."""
+"""Checks that the manual's links resolve, its generated pages are up to date, and every page is reachable from the README."""
 
 import re
 import runpy
@@ -28,7 +28,7 @@ def _text_without_code(page: Path) -> str:
 
 @cache
 def _anchors(page: Path) -> set[str]:
-    """Of a page's headings, as the usual renderers of Markdown make them."""
+    """Return the anchors that common Markdown renderers generate for a page's headings."""
     anchors: set[str] = set()
     for heading in re.findall(r"^#+ (.+)$", _text_without_code(page), re.MULTILINE):
         words = unicodedata.normalize("NFC", re.sub(r"[^\w\- ]", "", heading.lower())).replace(" ", "-")
@@ -37,7 +37,7 @@ def _anchors(page: Path) -> set[str]:
 
 
 def _links(page: Path) -> list[tuple[Path, str]]:
-    """(file, anchor) of each link to another place of the project."""
+    """Return (file, anchor) for each link within the project."""
     found = LINK.findall(_text_without_code(page))
     return [((page.parent / unquote(path)).resolve() if path else page, anchor) for path, anchor in found]
 
@@ -66,10 +66,10 @@ def test_generated_pages_are_up_to_date() -> None:
 
 
 def test_troubleshooting_messages_exist_in_the_code() -> None:
-    """… stands for what the code puts in."""
+    """In a documented message, … stands for an interpolated value."""
     page = (REPO / "docs" / "troubleshooting.md").read_text()
     files = [path.read_text() for folder in SOURCES for path in (REPO / folder).rglob("*.py")]
-    code = re.sub(r"""["']\s*\n\s*f?["']""", "", "\n".join(files))  # texts that are written on several lines
+    code = re.sub(r"""["']\s*\n\s*f?["']""", "", "\n".join(files))  # joins string literals that span lines
     told = re.findall(r"^\| `([^`]+)`(?: in the log)? \|", page, re.MULTILINE)
     patterns = {text: "[^\n]*?".join(map(re.escape, text.strip("… ").split("…"))) for text in told}
     assert len(told) > 50
@@ -89,7 +89,7 @@ def test_every_flag_and_setting_is_documented() -> None:
 
 
 def _commands(table: Mapping[str, CommandEntry], path: str) -> Iterator[tuple[str, Command]]:
-    """All but aliases."""
+    """Yield every command except aliases."""
     for name, entry in table.items():
         if isinstance(entry.target, dict):
             yield from _commands(entry.target, f"{path} {name}")

@@ -1,4 +1,4 @@
-"""What docstrings, comments and documents say of other files is true: each module that they name exists."""
+"""Every module that a docstring, comment or document mentions exists."""
 
 import re
 from pathlib import Path

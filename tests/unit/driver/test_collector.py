@@ -1,4 +1,4 @@
-"""The collector leaves the state alone while the manager runs, and is as it was afterwards."""
+"""The manager tunes the garbage collector while it runs, and restores the thresholds afterward."""
 
 import gc
 
@@ -10,7 +10,7 @@ from tests.harness.wait import eventually
 
 
 class ReferenceCycle:
-    """Garbage that only the collector finds."""
+    """Forms a reference cycle, which only the garbage collector can free."""
 
     dead = 0
 

@@ -1,4 +1,4 @@
-"""The driver on a store in memory: it leads, commits, retries, wakes, and fails loudly."""
+"""Tests the control loop driver on an in-memory store: commits, retries, timers and error propagation."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
@@ -20,7 +20,7 @@ from tests.harness.serving import background_tasks
 
 
 class LabelingLoop:
-    """Gives every config the label done=yes."""
+    """Adds the label done=yes to every config."""
 
     name = "labeller"
     serial = False
@@ -38,7 +38,7 @@ class LabelingLoop:
 
 
 class DelayedLabelingLoop(LabelingLoop):
-    """The same, but only a moment after the config was made."""
+    """Adds the label only after a short delay from the config's creation."""
 
     def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         config = view.get(Config, key)

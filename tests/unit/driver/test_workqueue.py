@@ -1,4 +1,4 @@
-"""The queue: keys once, batches without overlaps, moments, and loops that fail."""
+"""Tests the work queue: key deduplication, conflict-free batches, timers and loop failures."""
 
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta
@@ -16,7 +16,7 @@ START = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 class ScriptedLoop:
-    """A loop whose keys are the ids of configs and whose answers come from a function."""
+    """Implements a control loop that uses config IDs as keys and delegates reconciliation to a function."""
 
     name = "scripted"
     kinds = (Config,)

@@ -1,4 +1,4 @@
-"""Attaching before the start."""
+"""Tests attaching to a container before it starts."""
 
 from typing import Any, cast
 
@@ -17,7 +17,7 @@ class FakeStreams:
 
 
 class AttachOnlyRuntime:
-    """A runtime that can attach; `leaves` is cancelled while it does."""
+    """Fakes a runtime that supports only `attach`. The future `leaves` is canceled during the call."""
 
     def __init__(self, leaves: Any = None) -> None:
         self.given: list[FakeStreams] = []

@@ -1,4 +1,4 @@
-"""Devices by CDI files of these tests' own, and the word GPU."""
+"""Tests CDI and GPU device requests, using CDI files that the tests create."""
 
 import json
 import os
@@ -75,11 +75,11 @@ def test_gpu_requests_resolve_to_cdi_devices(folders: list[str], request_: Devic
     inject_devices(made, [request_], folders)
     assert [device["path"] for device in made["linux"]["devices"]] == nodes
     assert len(made["linux"]["resources"]["devices"]) == len(nodes)
-    assert made["hooks"] == {"createContainer": [{"path": "/bin/true", "args": ["true"]}]}  # once, however many devices
+    assert made["hooks"] == {"createContainer": [{"path": "/bin/true", "args": ["true"]}]}  # once for all devices
 
 
 def config_with_edits(tmp_path: Path, **edits: Any) -> dict[str, Any]:
-    """The OCI config of a user's container with one device that asks for `edits`."""
+    """Return the OCI config of a non-root container with one CDI device that specifies `edits`."""
     devices = [{"name": "x", "containerEdits": edits}]
     (tmp_path / "x.json").write_text(json.dumps({"cdiVersion": "1.1.0", "kind": "vendor.com/x", "devices": devices}))
     made = minimal_oci_config()

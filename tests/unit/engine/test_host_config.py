@@ -1,4 +1,4 @@
-"""Ports, devices, security options, log options, namespaces and sysctls: what is taken, what is refused."""
+"""Tests validation of ports, devices, security options, log options, namespaces and sysctls."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Finding containers by name and id, and what the disk says after a crash at each step."""
+"""Tests container lookup by name and ID, and the on-disk state after a crash at each step."""
 
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Restart policies, health rules and how long ago things were."""
+"""Tests restart policies, health check rules and the formatting of durations and statuses."""
 
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -115,7 +115,7 @@ def test_unhealthy_requires_consecutive_failures_after_start_period() -> None:
 
 
 def test_start_period_uses_the_monotonic_clock(monkeypatch: pytest.MonkeyPatch) -> None:
-    """That stands still here, as for a clock that is set back again and again."""
+    """The wall clock does not advance in this test, as if it were repeatedly set back."""
     monkeypatch.setattr(health_module, "_probe", AsyncMock(return_value=_result(0, 1)))
     check = HealthConfig(test=["CMD", "x"], retries=3, interval=10 * SECOND, start_period=60 * SECOND)
 

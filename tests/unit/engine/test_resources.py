@@ -134,7 +134,7 @@ def test_cgroup_v2_controller_counts_as_available_before_it_is_enabled(
     (tmp_path / "cgroup.controllers").write_text("cpu io memory\n")
     (tmp_path / "cgroup.subtree_control").write_text("memory\n")
     weighed, warnings = complete_resources(parse_resources({"BlkioWeight": 100, "Memory": 64 * MB}))
-    assert (weighed.blkio_weight, weighed.memory_swap) == (100, -1)  # memory is on, and has no memory.swap.max
+    assert (weighed.blkio_weight, weighed.memory_swap) == (100, -1)  # memory is enabled but lacks memory.swap.max
     assert ["swap" in warning for warning in warnings] == [True]
     with pytest.raises(InvalidArgument, match="real-time"):
         complete_resources(parse_resources({"CpuRealtimeRuntime": 1000}))

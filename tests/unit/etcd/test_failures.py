@@ -1,4 +1,4 @@
-"""What etcd's refusals mean, in the words of each of its versions."""
+"""Tests the classification of error responses from different etcd versions."""
 
 import pytest
 

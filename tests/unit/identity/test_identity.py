@@ -1,4 +1,4 @@
-"""The identity's file, its sealing, and what a node reads in its own certificate."""
+"""Tests the node identity file, the encryption of its keys, and certificate parsing."""
 
 import base64
 import subprocess
@@ -61,9 +61,9 @@ def test_locked_identity_opens_only_with_its_unlock_key(tmp_path: Path) -> None:
     for wrong in (make_unlock_key(), "", "SWMKEY-1-x", "SWMKEY-1-é", key.removeprefix("SWMKEY-1-")):
         with pytest.raises(Unauthorized, match="invalid key provided"):
             again.unlock(locked, wrong)
-    again.save(replace(locked, managers=["a:1"]))  # what a locked node learns is kept beside its sealed keys
+    again.save(replace(locked, managers=["a:1"]))  # a locked node can still update unencrypted fields
     assert again.unlock(again.load(), key) == replace(open_one, managers=["a:1"])
-    again.save(replace(open_one, role="worker"))  # it holds the key since it opened with it
+    again.save(replace(open_one, role="worker"))  # encrypted with the key remembered from the unlock
     assert again.load().keys is None
     again.lock(open_one, None)
     assert IdentityFile(tmp_path).load() == open_one
@@ -99,12 +99,12 @@ def test_expiry_after_2049_is_parsed() -> None:
 
 
 def test_renewal_is_due_at_half_of_lifetime_with_jitter() -> None:
-    now = datetime.now(UTC).timestamp()  # begun 2 days ago, of which one hour is for clocks that differ
+    now = datetime.now(UTC).timestamp()  # valid from 2 days ago, including 1 hour for clock skew
     half, life = 86400 + 1800, 6 * 86400 - 3600
     identities = [RootIssuer().identity(f"node{number}", life=timedelta(days=4)) for number in range(8)]
     moments = [identity.renew_at - now for identity in identities]
     assert all(half - 5 < moment < half + 0.1 * life + 5 for moment in moments)
-    assert max(moments) - min(moments) > 3600  # not all at once
+    assert max(moments) - min(moments) > 3600  # renewals are jittered
 
 
 @pytest.mark.parametrize(

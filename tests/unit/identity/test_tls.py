@@ -1,4 +1,4 @@
-"""TLS by identities, in memory: who is let in, who the peer is, and new roots for running servers."""
+"""Tests mutual TLS between nodes in memory: authentication, peer identity and reloading roots in a running server."""
 
 import ssl
 from datetime import timedelta
@@ -15,11 +15,11 @@ from tests.harness.manager import CLUSTER, issue_identity, manager
 
 
 class HandshakeFailed(Exception):
-    """Either side ended the handshake."""
+    """Raised if either side aborts the handshake."""
 
 
 def perform_handshake(server: ssl.SSLContext, client: ssl.SSLContext, name: str = SERVER_NAME) -> Peer | None:
-    """Handshake over two buffers; who the server sees. Raises Refused."""
+    """Perform a handshake in memory and return the peer as the server sees it. Raises HandshakeFailed."""
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
     near = client.wrap_bio(down, up, server_hostname=name)
     far = server.wrap_bio(up, down, server_side=True)
@@ -84,7 +84,7 @@ def test_a_server_with_another_root_is_refused() -> None:
 def test_reloading_changes_the_roots_of_a_running_server() -> None:
     old, new = RootIssuer("old"), RootIssuer("new")
     tls = Tls(old.identity("node0"))
-    listening = tls.server  # the context that a server was started with
+    listening = tls.server  # the context from before the reload
     late, early = Tls(old.identity("late", roots=[new.pem])), Tls(new.identity("early", roots=[old.pem]))
     with pytest.raises(HandshakeFailed):
         perform_handshake(listening, early.client)
@@ -109,7 +109,7 @@ def test_tls_requires_a_certificate_with_matching_key() -> None:
 
 
 async def test_user_and_api_certificates_cannot_impersonate_a_node() -> None:
-    """Their certificates are of the same authority."""
+    """User and API server certificates come from the same CA as node certificates."""
     async with manager() as chief:
         server, client = chief.tls.server, chief.tls.client
         user = issue_identity(chief, Peer("manager0", USER_OU, CLUSTER), timedelta(days=1))

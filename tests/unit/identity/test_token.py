@@ -1,4 +1,4 @@
-"""Join tokens: their form, and the root that they tell of."""
+"""Tests the join token format and its fingerprint of the root certificate."""
 
 import hashlib
 import re

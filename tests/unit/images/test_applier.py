@@ -1,4 +1,4 @@
-"""What an archive puts below a root while somebody else changes it."""
+"""Tests extracting an archive into a root directory that another process modifies concurrently."""
 
 import os
 import stat
@@ -69,7 +69,7 @@ def test_link_swapped_in_during_extraction_does_not_modify_its_target(
 
     monkeypatch.setattr(os, maker, race)
     if kind == SYMLINK and not hard:
-        _write(root, _entry("node", kind))  # one link for another: only the link itself is changed
+        _write(root, _entry("node", kind))  # symlink replaced by symlink: only the link is modified
     else:
         with pytest.raises(InvalidArgument, match="was replaced while it was being written"):
             _write(root, _entry("node", kind))

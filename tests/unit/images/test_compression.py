@@ -1,4 +1,4 @@
-"""Compressed streams: told by their first bytes, joined, and refused when damaged."""
+"""Tests format detection by magic bytes, concatenated streams and the rejection of damaged data."""
 
 import bz2
 import gzip

@@ -1,4 +1,4 @@
-"""Image configs from others are read leniently, our own are written exactly; chain ids follow the OCI specification."""
+"""Image configs are parsed leniently and written exactly, and chain IDs follow the OCI specification."""
 
 import json
 from datetime import UTC, datetime

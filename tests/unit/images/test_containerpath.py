@@ -1,4 +1,4 @@
-"""Paths of `docker cp`: resolved inside the root, named as Docker's clients expect."""
+"""`docker cp` paths resolve inside the container root, and archive entries have the names that Docker clients expect."""
 
 import os
 import stat

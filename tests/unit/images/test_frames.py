@@ -1,4 +1,4 @@
-"""Archives in the pipe between the daemon and a child."""
+"""Tests the framing of archives in the pipe between the daemon and a child process."""
 
 import io
 

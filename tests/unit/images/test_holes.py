@@ -1,4 +1,4 @@
-"""Files with holes through both packers, read by our own readers and by GNU tar."""
+"""Tests sparse files packed by the daemon and the CLI, and extracted by both and by GNU tar."""
 
 import io
 import os

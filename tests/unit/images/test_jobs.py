@@ -1,4 +1,4 @@
-"""The daemon's side of child processes that work on files."""
+"""Tests how the daemon reads responses from child processes that handle files."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""The tar reader and writer against each other and against the standard library's."""
+"""Tests the tar reader and writer against each other and against `tarfile`."""
 
 import io
 import tarfile

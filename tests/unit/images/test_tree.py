@@ -1,4 +1,4 @@
-"""Layers as images: what one more folder costs, and what an archive may take."""
+"""Tests building EROFS images from layers: the cost per directory and the size limit."""
 
 from collections.abc import Iterator
 from pathlib import Path

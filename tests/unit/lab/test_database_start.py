@@ -1,4 +1,4 @@
-"""The start of a member in examples/database, against an etcdctl that fails when it is told to."""
+"""Tests the member startup script in examples/database, using a fake etcdctl with injected failures."""
 
 import os
 import subprocess
@@ -14,7 +14,7 @@ FAKE_COMMANDS = {
     "getent": '[ "$OTHERS" ]',
     "sleep": ":",
     "etcd": 'echo "$ETCD_INITIAL_CLUSTER_STATE $ETCD_INITIAL_CLUSTER" >started',
-    # `members` is the list. A step named by a file `fail-STEP` is done, and fails once.
+    # The file `members` holds the member list. If a file `fail-STEP` exists, that step takes effect but reports failure once.
     "etcdctl": f"""
         case $2 in
         list) cat members ;;
@@ -29,7 +29,7 @@ FAKE_COMMANDS = {
 
 
 def run_start_script(folder: Path, name: str, *, others: bool = True) -> str:
-    """What etcd is started with."""
+    """Run the startup script and return the initial cluster state and members that it passed to etcd."""
     for program, text in FAKE_COMMANDS.items():
         (folder / program).write_text(f"#!/bin/sh\n{text}\n")
         (folder / program).chmod(0o755)

@@ -1,4 +1,4 @@
-"""Frames that are held back."""
+"""Tests the simulation of link latency by delaying Ethernet frames."""
 
 from examples.lab.delay import DelayQueue
 from examples.lab.layout import Blueprint, HostAddress

@@ -1,4 +1,4 @@
-"""Waiting for a host's daemon."""
+"""Tests waiting for a lab host's daemon."""
 
 from types import SimpleNamespace
 from typing import Any
@@ -20,7 +20,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> list[float]:
 
 
 class SlowHost(Host):
-    """Its daemon answers the fifth ping; until then each takes a second."""
+    """Fakes a host whose daemon responds from the fifth ping on. Each ping takes one second."""
 
     def __init__(self, clock: list[float], alive: list[bool]) -> None:
         self.name, self._clock, self._alive, self._pings = "one", clock, alive, 0
@@ -39,7 +39,7 @@ class SlowHost(Host):
 
 
 def test_forked_child_before_exec_is_not_mistaken_for_the_daemon() -> None:
-    """It has a lower pid than its parent where pids have come round."""
+    """After PID wraparound, the child can have a lower PID than its parent."""
 
     class Same(processes.Process, frozen=True):
         def cmdline(self) -> list[str]:

@@ -1,4 +1,4 @@
-"""Names and addresses of a lab."""
+"""Tests the host names, addresses and directories of a lab."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Groups of hosts, and faults as nftables rules and tc commands."""
+"""Tests host groups and the translation of network faults into nftables rules and tc commands."""
 
 import pytest
 

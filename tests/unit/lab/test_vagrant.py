@@ -1,4 +1,4 @@
-"""What is said to Vagrant's machines, and read from Vagrant."""
+"""Tests SSH commands for Vagrant machines and the parsing of Vagrant's status output."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Virtual machines of the lab: QEMU's command line, and what the image is made of."""
+"""Tests the lab's virtual machines: the QEMU command line, boot detection and image prerequisites."""
 
 import base64
 from pathlib import Path

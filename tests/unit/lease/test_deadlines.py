@@ -1,4 +1,4 @@
-"""A home is done with a volume five seconds before anybody else can begin with a copy."""
+"""A primary stops writing to a volume five seconds before any replica can be promoted."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,4 +1,6 @@
-"""Whoever is dead or cut off: at its time each container hears its signal, and later all of it is killed."""
+"""The watchdog sends each container its stop signal at the first deadline and kills its cgroup at the second, without help from
+the daemon.
+"""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""The daemon's side: what the guard is told, and which tasks may begin."""
+"""Tests the daemon's part of fencing: which deadlines it gives the watchdog, and which tasks it allows to start."""
 
 import asyncio
 from pathlib import Path
@@ -53,7 +53,7 @@ class LeaseHarness:
         return started
 
     def told(self) -> dict[str, tuple[float, float, float]]:
-        """What the guard reads: since when, and after how many seconds a container is stopped and dead."""
+        """Return the deadline file as container → (lease start, seconds until stop signal, seconds until kill)."""
         return {
             Path(term.group).name: (since, term.stop, term.end) for since, term in terms.read_deadlines(self.folder)
         }
@@ -110,7 +110,7 @@ async def test_task_started_after_lease_expiry_is_killed(world: LeaseHarness) ->
     await world.lease.admit_task(db)
     await world.lease.kill_if_expired(db)
     assert world.killed == []
-    world.now += 3600  # the daemon stood still
+    world.now += 3600  # the daemon was suspended
     await world.lease.kill_if_expired(db)
     assert world.killed == ["db"]
 
@@ -147,7 +147,7 @@ async def test_heartbeats_carry_a_timestamp_only_with_replicated_volumes(world: 
 
 
 async def test_started_lease_is_still_renewed_without_replicated_volumes(world: LeaseHarness) -> None:
-    """Else it is long over when the volume of a running task gets a copy, as for a move."""
+    """Otherwise the lease would already be expired when a running task's volume gains a replica, for example during a move."""
     world.lease.record_leader_ack(999.0)
     world.lease.set_desired([make_volume_placement("cache", copies=())])
     assert world.lease.heartbeat_timestamp() == 1000.0

@@ -1,4 +1,4 @@
-"""A sign of life counts for a node once it has taken up all that it was told before: a volume may have another home by now."""
+"""A heartbeat acknowledgment renews the lease only after all earlier assignments are applied, because a volume may have failed over."""
 
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""A copy takes nobody's place while it has promised not to, and promises only what it can keep."""
+"""A replica is not promoted while a lease that it granted to the primary is valid, and it grants only leases that it can honor."""
 
 from pathlib import Path
 

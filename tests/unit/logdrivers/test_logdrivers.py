@@ -1,4 +1,4 @@
-"""What log drivers send, read back by small servers on the loopback interface and on sockets of these tests' own."""
+"""Tests the output of the log drivers, using small servers on loopback and on temporary Unix sockets."""
 
 import asyncio
 import fcntl
@@ -75,7 +75,7 @@ async def test_journald(datagrams: socket.socket) -> None:
     assert "PRIORITY=3" in datagrams.recv(9999).decode()
     data, files, _, _ = socket.recv_fds(datagrams, 9999, 1)  # too long for a datagram
     with os.fdopen(files[0], "rb") as file:
-        assert fcntl.fcntl(file, fcntl.F_GET_SEALS) & fcntl.F_SEAL_WRITE  # journald maps it, so it may not change
+        assert fcntl.fcntl(file, fcntl.F_GET_SEALS) & fcntl.F_SEAL_WRITE  # sealed, because journald maps it
         file.seek(0)
         assert (data, len(file.read()) > 500_000) == (b"", True)
 
@@ -169,7 +169,7 @@ async def test_fluentd_waits_for_ack() -> None:
 
 
 async def test_fluentd_handles_late_and_missing_acks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What is sent again keeps its id. The loop's clock jumps, so that nobody waits."""
+    """A retried chunk keeps its ID. The test advances the event loop's clock instead of waiting."""
     loop, chunks, late = asyncio.get_running_loop(), list[str](), [0.0]
     clock = loop.time
     monkeypatch.setattr(loop, "time", lambda: clock() + late[0])
@@ -178,7 +178,7 @@ async def test_fluentd_handles_late_and_missing_acks(monkeypatch: pytest.MonkeyP
         chunks.append(msgspec.msgpack.decode(await reader.read(1 << 16))[2]["chunk"])
         if len(chunks) > 1:
             late[0] += 100
-            for _ in range(10):  # whoever had no more patience would have left now
+            for _ in range(10):  # lets any expired timeout fire
                 await asyncio.sleep(0)
             writer.write(msgspec.msgpack.encode({"ack": chunks[-1]}))
         writer.close()
@@ -211,7 +211,7 @@ async def test_gelf_over_udp() -> None:
 
 
 async def test_reconnect_tries_next_address_after_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As `localhost` is ::1 first, and a server at 127.0.0.1 alone."""
+    """For example, `localhost` resolves to ::1 first, but the server listens only on 127.0.0.1."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
         server.bind(("127.0.0.1", 0))
         server.settimeout(20)

@@ -1,4 +1,4 @@
-"""Lines whose log is away, slow or full."""
+"""Tests log queues and files when the destination is unavailable, slow or full."""
 
 import asyncio
 import errno
@@ -15,7 +15,7 @@ from worker.runtime.base import LogLine
 
 
 class FakeLogSink:
-    """Takes lines while `up`."""
+    """Fakes a log destination that can be opened only while `up` is set."""
 
     def __init__(self) -> None:
         self.up = asyncio.Event()
@@ -76,7 +76,7 @@ async def test_in_flight_lines_are_not_lost_on_overflow(monkeypatch: pytest.Monk
     lines.put(b"0\n")
     lines.put(b"1\n")
     await log.tried.wait()
-    lines.put(b"2\n")  # takes the place of the first, which is under way
+    lines.put(b"2\n")  # evicts the first line, which is in flight
     await wait_for_lines(log, 3)
     assert log.taken == [b"0\n", b"1\n", b"2\n"]
     running.cancel()

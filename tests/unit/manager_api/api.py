@@ -1,4 +1,4 @@
-"""A manager's API over a store in memory, without loops and workers: what tests of endpoints talk to."""
+"""Serves the manager API from an in-memory store for endpoint tests, without workers or background control loops."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -29,7 +29,7 @@ POOLS = ["10.0.0.0/8"]
 
 
 class Api:
-    """`call` answers (status, decoded body). `settle` lets all loops work."""
+    """Wraps a client for the API. `call` returns (status, decoded body), and `settle` runs all control loops until they converge."""
 
     def __init__(self, store: StateStore, client: TestClient[Any, Any], vault: Vault) -> None:
         self.store = store
@@ -72,7 +72,7 @@ class Api:
 
 
 async def fake_registry_login(header: str) -> str:
-    """Takes every account but one with the password "wrong"."""
+    """Accept all registry credentials except those with the password "wrong"."""
     if parse_header(header, dict[str, str]).get("password") == "wrong":
         raise Unauthorized("the registry refused the user name or password")
     return ""

@@ -1,4 +1,4 @@
-"""What would not work while a node is away."""
+"""Tests the checks that report what would break while a node is offline."""
 
 import pytest
 from msgspec.structs import replace
@@ -32,7 +32,7 @@ NFS = replace(DATA, volume_options=VolumeOptions(driver_config=Driver(options={"
 
 
 async def findings_if_offline(away: str, *objects: StoredObject, votes: bool = True) -> list[tuple[str, str]]:
-    """Level and text of what is found; each has a next step."""
+    """Return (level, text) of each finding for taking node `away` offline, and assert that each suggests a next step."""
     async with open_store(MemoryLog()) as store:
         await store.commit([Put(one) for one in objects])
         view = store.view()
@@ -115,7 +115,7 @@ async def test_endpoint_returns_findings_or_404(manager: Api) -> None:
 
 
 def test_warns_about_standalone_containers_that_would_not_restart() -> None:
-    """Those that start again by themselves stand in no way."""
+    """Containers that restart automatically cause no warning."""
     sample = {"at": 1.0, "node": [1, 1], "tasks": {}, "disk": [1, 1]}
 
     def summarize_report(answer: object) -> tuple[int, list[str]]:

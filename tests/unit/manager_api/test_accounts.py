@@ -1,4 +1,4 @@
-"""Accounts for registries that come with a service: kept sealed, shown to nobody, and those of the spec that holds."""
+"""A service's registry credentials are stored encrypted, are never returned, and follow the current spec."""
 
 import base64
 import json
@@ -38,7 +38,7 @@ async def update_service(manager: Api, id: str, password: str = "", image: str =
 
 
 def stored_password(manager: Api, id: str) -> str:
-    """The password that goes to the service's nodes."""
+    """Return the password that is sent to the service's nodes."""
     service = manager.store.view().get(Service, id)
     assert service is not None
     account = credentials_for_service(manager.store.view(), service, manager.vault.unseal)
@@ -121,7 +121,7 @@ async def test_rollback_restores_previous_credentials() -> None:
 
 
 async def test_credentials_are_used_only_for_their_original_registry() -> None:
-    """Whoever may choose another image later gets no password of that registry sent to his own."""
+    """Otherwise a user who can change the image could have the password sent to a registry that they control."""
     async with open_manager_api() as manager:
         id = await create_service(manager, "hunter2")
         await update_service(manager, id, image="other.example.com/app:2")

@@ -1,4 +1,4 @@
-"""Updates that wait for approval, over the API."""
+"""Tests the API for canary updates that wait for approval."""
 
 from datetime import timedelta
 from typing import Any
@@ -26,7 +26,7 @@ def template_with_image(image: str) -> dict[str, Any]:
 
 
 async def converge_tasks(manager: Api) -> None:
-    """All tasks come up, and have done so a minute ago."""
+    """Move all tasks to their desired state, and backdate them so that they appear stable for a minute."""
     for _ in range(4):
         await manager.settle()
         view = manager.store.view()
@@ -66,7 +66,7 @@ async def test_approval_resumes_the_paused_update(manager: Api) -> None:
 
 
 async def test_pending_approval_is_reported_everywhere(manager: Api) -> None:
-    """The doctor and messages, the dashboard, events and plans."""
+    """The pending approval appears in the doctor, notifications, the dashboard, events and plans."""
     await start_pending_canary(manager)
     view = manager.store.view()
     [service] = view.all(Service)

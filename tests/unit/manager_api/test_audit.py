@@ -1,4 +1,4 @@
-"""Who changed what, as the manager tells it."""
+"""Tests the manager's audit log."""
 
 import asyncio
 from typing import Any
@@ -38,7 +38,7 @@ async def read_audit_log(manager: Api, **query: str) -> list[dict[str, Any]]:
 
 
 async def create_and_update_service(manager: Api) -> str:
-    """By anna and bert, who change a service; its id."""
+    """Create a service as anna, update it as bert, and return its ID."""
     anna, bert = asked_by("anna", address="10.0.0.7"), asked_by("bert")
     id: str = (await manager.post("/services/create", SERVICE, anna))["ID"]
     index = (await manager.get(f"/services/{id}"))["Version"]["Index"]

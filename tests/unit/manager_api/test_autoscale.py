@@ -1,4 +1,4 @@
-"""Services that follow their load, over the API: what is refused, and who has a say in their number."""
+"""Tests the autoscaling API: rule validation and ownership of the replica count."""
 
 from typing import Any
 
@@ -25,7 +25,7 @@ async def replica_count(manager: Api, id: str) -> int:
 
 
 async def simulate_autoscale(manager: Api, id: str, tasks: int) -> None:
-    """As the leader does it."""
+    """Change the replica count as the autoscaler does."""
     service = manager.store.view().get(Service, id)
     assert service is not None
     scaled = replace(service, spec=with_replica_count(service.spec, tasks), scaled_at=service.version.index)

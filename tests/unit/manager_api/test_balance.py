@@ -1,4 +1,4 @@
-"""Rebalancing as users ask for it."""
+"""Tests the rebalancing API."""
 
 from msgspec.structs import replace
 

@@ -1,4 +1,4 @@
-"""The cluster's CA over Docker's API: what init makes, what is shown, and what update asks for."""
+"""Tests the cluster CA through Docker's swarm init, inspect and update endpoints."""
 
 from typing import Any
 
@@ -69,7 +69,7 @@ async def test_a_rotation_is_shown(manager: Api) -> None:
     assert after["Spec"]["CAConfig"]["ForceRotate"] == 1
     assert after["TLSInfo"]["TrustRoot"].endswith(before["TLSInfo"]["TrustRoot"])
     await manager.settle()
-    assert (await manager.get("/swarm"))["RootRotationInProgress"]  # the node has not followed
+    assert (await manager.get("/swarm"))["RootRotationInProgress"]  # the node has not rotated yet
 
 
 async def test_init_accepts_user_provided_root(manager: Api) -> None:

@@ -1,4 +1,4 @@
-"""What managers find wrong with the nodes together, and what they make of a node's answer."""
+"""Tests the doctor's cluster-wide checks and how a manager interprets a node's report."""
 
 import socket
 from collections.abc import Iterable
@@ -49,7 +49,7 @@ from tests.unit.manager_api.api import NODE, Api
 def make_node(
     name: str, *, version: str = "1", state: str = "ready", manages: str = "", ports: Iterable[str] = ()
 ) -> Node:
-    """`manages`: its reachability."""
+    """Return a node. If `manages` is set, the node is a manager with that reachability."""
     engine = EngineDescription(engine_version=f"29.0+shoal.{version}")
     return Node(
         id=name,
@@ -143,7 +143,7 @@ async def test_cluster_check_reports_problem_with_next_step(
         (
             replace(make_node("a", state="down"), id="other"),
             "`shoal node rm other`",
-        ),  # after a restore on a machine of that name
+        ),  # same hostname, as after a restore
     ],
 )
 async def test_down_node_finding_suggests_removal_commands(lost: Node, steps: str) -> None:
@@ -226,7 +226,7 @@ async def test_closed_node_port_is_reported() -> None:
 
 
 def make_certificate(name: str, *, since: int, until: int, trouble: str = "") -> WebCertificate:
-    """In days from now."""
+    """Return a certificate. `since` and `until` are in days from now."""
     begin, end = (datetime.now(UTC) + timedelta(days=days) for days in (since, until))
     spec = WebCertificateSpec(name=name, names=[name])
     return WebCertificate(id=name, spec=spec, chain="pem", since=begin, until=end, trouble=trouble)

@@ -1,4 +1,4 @@
-"""The cluster, its nodes, networks, secrets and configs over the API."""
+"""Tests the API for the cluster and its nodes, networks, secrets and configs."""
 
 import asyncio
 import base64
@@ -66,7 +66,7 @@ async def test_implicit_cluster_exists_and_can_be_initialized_once(manager: Api)
 
 
 async def test_address_pool_contained_in_another_is_not_listed(manager: Api) -> None:
-    """Daemons beside the default one begin with such a part."""
+    """Additional daemons on the same host start with a subrange of the default pool."""
     (cluster,) = manager.store.view().all(Cluster)
     pools = ["10.16.0.0/20", "10.0.0.0/8", "172.20.0.0/16"]
     await manager.store.commit([Put(replace(cluster, default_addr_pool=pools))])
@@ -328,7 +328,7 @@ async def test_cluster_key_rotation_preconditions(manager: Api) -> None:
     assert await rotate() == (200, "")
     (begun,) = manager.store.view().all(Cluster)
     assert (await manager.get("/swarm"))["KeyRotationAwaits"] == ["one"]
-    assert await rotate() == (200, "")  # the first one went with the process that had it
+    assert await rotate() == (200, "")  # the first new key was lost with its process
     (cluster,) = manager.store.view().all(Cluster)
     assert cluster.next_key != begun.next_key
     await report_known_keys("first", cluster.next_key)
@@ -396,7 +396,7 @@ async def test_downgrade_preparation_deletes_or_lists_newer_objects(manager: Api
 
 
 async def test_a_node_may_be_removed_as_soon_as_it_was_demoted(manager: Api) -> None:
-    """The managers' group lets it go a moment later."""
+    """The node leaves the manager group shortly after its demotion, and the removal waits for that."""
     await manager.store.commit([Put(Node(id="m", manager_status=ManagerStatus(), status=NodeStatus(state="down")))])
     known = len(manager.store._machine.watchers._watches)
     removing = asyncio.create_task(manager.call("DELETE", "/nodes/m"))
@@ -409,7 +409,7 @@ async def test_a_node_may_be_removed_as_soon_as_it_was_demoted(manager: Api) -> 
 
 
 def test_every_kind_added_after_the_first_release_is_registered() -> None:
-    """Else managers of an earlier release stop in the middle of an upgrade, and nobody can say why."""
+    """Otherwise managers on an older release would stop during an upgrade without an explanation."""
     registry = {RegistryTag, RegistryManifest, RegistryBlob, RegistryContent}
     first = {Cluster, Node, Service, Task, Network, Volume, Secret, Config, *registry}
     assert {*KINDS} - first == {later.kind for later in GATED_KINDS}

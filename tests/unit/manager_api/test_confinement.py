@@ -1,4 +1,4 @@
-"""What the role deploy may change and sees, by whatever way: each request goes through the manager's own API."""
+"""Tests what a user with the deploy role can see and change. All requests go through the manager API."""
 
 from typing import Any
 from unittest.mock import MagicMock
@@ -24,7 +24,7 @@ ALICE = Caller("alice", "deploy", ("shop",))
 
 @pytest.fixture
 def alice() -> dict[str, str]:
-    """Headers of her requests, as her node hands them on."""
+    """Return the headers of Alice's requests, as forwarded by her node."""
     caller.set_caller(ALICE)
     found = caller.caller_headers() | {FORWARDED_HEADER: "1.50", "User-Agent": "shoal"}
     caller.set_caller(caller.DAEMON)
@@ -92,9 +92,9 @@ async def test_service_cannot_access_the_host_or_other_stacks(
 
 
 def test_every_stored_kind_has_a_visibility_rule() -> None:
-    """A new kind has to have a row in common/kinds.py."""
-    for_requests = {"Cluster", "RegistryContent"}  # managers need them to answer at all
-    for_all = {"RegistryTag", "RegistryManifest", "RegistryBlob"}  # as long as they are of no stack
+    """Each new kind needs a row in common/kinds.py."""
+    for_requests = {"Cluster", "RegistryContent"}  # needed to serve any request
+    for_all = {"RegistryTag", "RegistryManifest", "RegistryBlob"}  # visible unless a stack owns them
     rows = {row.name.partition(" ")[0]: row for row in kinds.KIND_PERMISSIONS}
     rows |= {"webcertificates": rows["web"], "volumehomes": rows["volumes"], "backuptargets": rows["backups"]}
     rows["registryaccounts"] = rows["accounts"]
@@ -129,7 +129,7 @@ async def test_foreign_networks_and_secrets_are_unusable_unless_shared(manager: 
 
 
 async def test_log_options_are_restricted_unless_driver_is_local(manager: Api, alice: dict[str, str]) -> None:
-    """The node's own driver may send lines to its machine's syslog."""
+    """The node's default driver could send log lines to the host's syslog."""
 
     async def create_with_log_driver(number: int, name: str, **options: str) -> int:
         driver = {"LogDriver": {"Name": name, "Options": options}}
@@ -243,7 +243,7 @@ async def test_view_role_sees_redacted_env_and_config_data(manager: Api, alice: 
 
 
 def test_every_container_extension_field_is_classified() -> None:
-    """A new field that reaches beyond the container belongs into FREE, any other one here."""
+    """Add a new field to the product's table of restricted fields if it grants access outside the container, and otherwise to this test."""
     harmless = {
         "domainname",
         "shm_size",
@@ -269,7 +269,7 @@ def test_every_container_extension_field_is_classified() -> None:
 
 
 async def test_created_objects_must_have_the_stack_name_as_prefix(manager: Api, alice: dict[str, str]) -> None:
-    """So he takes no name from others, and nothing that looks like an id; nor does a refusal tell what is there."""
+    """This prevents name squatting and names that look like IDs. The error also does not reveal whether the name exists."""
     labels = {STACK_LABEL: "shop"}
     for name in ("taken", "free"):
         if name == "taken":
@@ -322,7 +322,7 @@ async def test_port_conflict_does_not_identify_service_of_another_stack(manager:
 async def test_tasks_default_to_the_stack_network_and_aliases_are_restricted(
     manager: Api, alice: dict[str, str]
 ) -> None:
-    """Not on the nodes' bridge beside everybody's containers. On a network of all stacks they take no names of others."""
+    """Tasks of deploy users stay off the node's shared bridge. On a shared network, they cannot claim the aliases of other stacks."""
     id = (await manager.post("/services/create", stack_service_spec(), alice))["ID"]
     service, networks = await manager.get(f"/services/{id}"), await manager.get("/networks")
     mine = next(network for network in networks if network["Name"] == "shop_default")
@@ -341,7 +341,7 @@ async def test_tasks_default_to_the_stack_network_and_aliases_are_restricted(
 
 
 async def test_user_hooks_are_dropped_when_admin_adds_privileges(manager: Api, alice: dict[str, str]) -> None:
-    """Docker's clients do not show hooks. An admin who gives the service a folder with one of them would give it to these, too."""
+    """Docker clients do not show hooks, so an admin who adds a bind mount with one would unknowingly expose it to the user's hooks."""
     hook = {"PostStart": [{"Command": ["id"]}]}
     bind = {"Mounts": [{"Type": "bind", "Source": "/etc", "Target": "/x"}]}
     docker = {"User-Agent": "Docker-Client/29"}
@@ -360,7 +360,7 @@ async def test_user_hooks_are_dropped_when_admin_adds_privileges(manager: Api, a
 
 
 async def test_network_in_use_error_hides_container_id_from_deploy_user(manager: Api, alice: dict[str, str]) -> None:
-    """It is no stack's: whoever runs `docker run` on a node is an admin."""
+    """A standalone container belongs to no stack, because only an admin can use `docker run` on a node."""
     labels = {STACK_LABEL: "shop"}
     id = (await manager.post("/networks/create", {"Name": "shop_n", "Driver": "overlay", "Labels": labels}))["Id"]
     (node,) = manager.store.view().all(Node)

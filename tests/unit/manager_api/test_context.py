@@ -1,4 +1,4 @@
-"""Changes by the API on a manager that is behind the others."""
+"""Tests API transactions on a manager whose store lags behind the leader."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -11,7 +11,7 @@ from manager.store.base import Change
 
 
 class LaggingStore:
-    """A store whose view becomes the present one by a barrier."""
+    """Fakes a store whose view is stale until a read barrier."""
 
     def __init__(self, past: str, present: str) -> None:
         self._view, self._present = past, present

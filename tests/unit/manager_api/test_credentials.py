@@ -1,4 +1,4 @@
-"""What users sign in by: what ends when, and with what."""
+"""Tests the expiry and revocation of user tokens and dashboard sessions."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -48,7 +48,7 @@ def test_dashboard_session_does_not_outlive_its_parent_token() -> None:
 
 
 def test_other_tokens_stay_until_they_are_revoked() -> None:
-    """People want to know why their programs are refused."""
+    """Expired tokens are kept so that users can see why their clients are rejected."""
     own = Token(digest=b"own", until=NOW + HOUR, name="ci")
     user = User(id="1", spec=USER.spec, tokens=[own])
     assert prune_sessions(user, NOW + YEAR) == user

@@ -1,4 +1,4 @@
-"""What services depend on, over the API."""
+"""Tests service dependencies through the API."""
 
 from typing import Any
 

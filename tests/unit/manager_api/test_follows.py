@@ -1,4 +1,4 @@
-"""Stacks that follow a git repository: what the leader asks for, deploys once, and says where it cannot."""
+"""Tests GitOps sync: how the leader polls a repository, deploys each commit once and reports failures."""
 
 import base64
 import json
@@ -20,7 +20,7 @@ URL = "https://git.example/shop.git"
 
 
 class FakeRepository:
-    """A node's daemon that finds `project` at `commit`, or fails."""
+    """Fakes the daemon that fetches the repository. It returns a project with `image` at `commit`, or raises `error`."""
 
     def __init__(self) -> None:
         self.commit, self.image = "1" * 40, "web:1"
@@ -40,7 +40,7 @@ class FakeRepository:
 
 
 class GitOpsHarness:
-    """A manager that leads, with a clock of its own."""
+    """Runs the leader's GitOps sync on a fake clock."""
 
     def __init__(self, api: Api, repository: FakeRepository) -> None:
         self.now = 0.0
@@ -49,7 +49,7 @@ class GitOpsHarness:
         self.follower = GitOpsController(context, repository.ask, lambda: self.now)
 
     async def look(self, after: float = 0) -> int:
-        """How many stacks were due after so many seconds."""
+        """Advance the clock by `after` seconds, sync the stacks that are due, and return how many there were."""
         self.now += after
         due = self.follower.due_stacks()
         for stack in due:

@@ -1,4 +1,4 @@
-"""What is said of published ports that other programs have."""
+"""Tests the reporting of published ports that another process on the node already uses."""
 
 import socket
 from pathlib import Path
@@ -74,7 +74,7 @@ async def test_service_create_warns_about_port_in_use(manager: Api) -> None:
 async def test_stack_port_conflict_fails_on_one_node_and_warns_on_several(
     manager: Api, header: str, alone: str, among_others: str
 ) -> None:
-    """On the only node nobody could reach it: nothing is changed. A plan says the same."""
+    """With a single node the service would be unreachable, so both the deployment and its dry run are rejected."""
     headers = {heldports.USED_PORTS_HEADER: header}
     for more in ({}, {"dry-run": "1"}):
         status, said = await manager.refused("POST", f"{STACKS}/shop", project_with_port(5000), headers, **more)

@@ -1,4 +1,4 @@
-"""A log that is read on over another way: no line is lost, and none comes twice."""
+"""A log stream that resumes on a new connection neither loses nor duplicates lines."""
 
 from collections.abc import AsyncGenerator
 from datetime import UTC, datetime, timedelta
@@ -11,13 +11,13 @@ from manager.api import log_reading
 from manager.api.log_reading import Line, TaskLogReader
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
-LOG = [(START + timedelta(seconds=number // 2), 1, b"%d\n" % number) for number in range(9)]  # two at a time
+LOG = [(START + timedelta(seconds=number // 2), 1, b"%d\n" % number) for number in range(9)]  # two lines per timestamp
 LOST = LogChunk(id="", end=True, error="the connection was lost", lost=True)
 END = LogChunk(id="", end=True)
 
 
 class FlakyWorker:
-    """Sends the log in chunks of one line; the nth way breaks after `breaks[n]` of them, a negative one is not there."""
+    """Sends the log one line per chunk. Connection n drops after `breaks[n]` lines, or fails to open if that is negative."""
 
     def __init__(self, *breaks: int) -> None:
         self._breaks = [*breaks]

@@ -1,4 +1,4 @@
-"""The programs that tell passwords for registries: what they say where, and how they end."""
+"""Tests how the output and exit status of Docker credential helpers are interpreted."""
 
 from pathlib import Path
 

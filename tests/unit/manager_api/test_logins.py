@@ -1,4 +1,4 @@
-"""The cluster's accounts for registries: sealed, given to the nodes that need them, renewed, and told of when they fail."""
+"""Tests cluster-wide registry credentials: encryption, distribution to nodes, renewal and failure reporting."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -47,7 +47,7 @@ async def create_service(
 
 
 def pull_passwords(manager: Api, service: Service, image: str = f"{REGISTRY_HOST}/app:1") -> list[str]:
-    """By which a node tries to pull the image for the service, in turn."""
+    """Return the passwords that a node tries, in order, to pull the service's image."""
     account = credentials_for_service(manager.store.view(), service, manager.vault.unseal)
     assert (account is not None) is has_credentials(manager.store.view(), service)
     given = Assignments(accounts={service.id: account} if account else {})
@@ -112,7 +112,7 @@ async def test_deploy_users_get_credentials_only_if_shared(manager: Api) -> None
 
 
 class FakeCloudRegistry:
-    """A helper with passwords that expire, a registry that takes the present one, and the clock."""
+    """Fakes a credential helper with rotating passwords, a registry that can reject logins, and the clock."""
 
     def __init__(self, manager: Api) -> None:
         self.now, self.password, self.error = 0.0, "one", ""

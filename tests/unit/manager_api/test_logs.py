@@ -1,4 +1,4 @@
-"""Merged logs of a service's tasks."""
+"""Tests merging the logs of a service's tasks."""
 
 import asyncio
 from collections.abc import AsyncGenerator
@@ -17,7 +17,7 @@ BASE_TIME = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 async def _interleaved_log(task: Task, options: LogRequest) -> AsyncGenerator[LogChunk, None]:
-    """Task 2 is slow, and says what is between the lines of task 1."""
+    """Yield alternating timestamps for tasks 1 and 2. Task 2 is slower."""
     for second in range(int(task.id), 400, 2):
         if task.id == "2":
             await asyncio.sleep(0)

@@ -1,4 +1,4 @@
-"""The group of managers against the nodes' roles: statuses, who is too many, who was replaced, who may be demoted."""
+"""Tests reconciling Raft membership with node roles: statuses, removal, replacement and demotion."""
 
 from typing import Any
 
@@ -13,7 +13,7 @@ from manager.raft.membership import Member
 
 
 class FakeNodeView:
-    """A view of nodes only."""
+    """Fakes a store view that contains only nodes."""
 
     def __init__(self, *nodes: Node) -> None:
         self._nodes = {node.id: node for node in nodes}

@@ -1,4 +1,4 @@
-"""Guests' places on networks, what keeps a network, who is shown on it, and pruning."""
+"""Tests overlay networks through the API: attached containers, address allocation, inspection, removal and pruning."""
 
 import asyncio
 import json
@@ -169,7 +169,7 @@ async def test_node_reports_ingress_exhaustion_until_an_address_is_free(manager:
         "EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]},
     }
     id = (await manager.post("/services/create", body | {"Mode": mode}))["ID"]
-    await manager.settle()  # of 8 addresses: network, gateway, broadcast, VIP, node, three tasks
+    await manager.settle()  # 8 addresses: network, gateway, broadcast, VIP, node, 3 tasks
     await manager.store.commit([Put(Node(id="late"))])
     await manager.settle()
     sentence = "no address is free on network ingress: published ports of this node lead to its own tasks only"
@@ -242,7 +242,7 @@ async def test_concurrently_created_networks_get_distinct_subnets_and_vnis(
     commit, together, waiting = manager.store.commit, asyncio.Barrier(len(names) + 2), iter([*names, "a", "b"])
 
     async def commit_after_barrier(changes: Sequence[Change], *, leading: bool = False, record: bytes = b"") -> int:
-        if next(waiting, None):  # each has chosen before the first is committed
+        if next(waiting, None):  # all allocate before the first one commits
             await together.wait()
         return await commit(changes, leading=leading, record=record)
 

@@ -1,4 +1,4 @@
-"""The registry's questions to a manager, over its API with all loops; what is kept where, and what is collected."""
+"""Tests the manager's registry metadata API together with the control loops, including blob placement and garbage collection."""
 
 from typing import Any
 
@@ -171,9 +171,8 @@ async def test_blob_has_two_replicas_and_is_re_replicated_after_node_loss(manage
 
     await add_node(manager, other, "down")
     await manager.settle()
-    assert sorted(stored_content(manager, "layer").wanted) == sorted(
-        [NODE, "b", "c"]
-    )  # what the lost one has is not given up yet
+    # the down node's replica is not dropped yet
+    assert sorted(stored_content(manager, "layer").wanted) == sorted([NODE, "b", "c"])
     third = ({"b", "c"} - {other}).pop()
     await call_registry_api(
         manager, registry.REPORT_HELD, registry.HeldContent(node_id=third, digests=[fake_digest("layer")])

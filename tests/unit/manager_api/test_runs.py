@@ -1,4 +1,4 @@
-"""Jobs with schedules over the API, and runs that somebody asks for."""
+"""Tests the API for scheduled jobs and on-demand runs."""
 
 from typing import Any
 
@@ -40,7 +40,7 @@ async def test_on_demand_run_has_a_number_and_custom_arguments(manager: Api) -> 
 
 
 async def finish_task(manager: Api, state: TaskState, code: int = 0) -> None:
-    """Of the only task."""
+    """Move the only pending task to a terminal state and run the control loops."""
     [task] = manager.store.view().find(Task, "state", "pending")
     status = TaskStatus(
         state=state, err="task: no disk" if code else "", container_status=ContainerStatus(exit_code=code)

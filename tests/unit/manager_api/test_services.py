@@ -1,4 +1,4 @@
-"""Services over the API: what is stored, what is shown, what is refused and how it is said."""
+"""Tests the service API: stored state, responses, validation and error messages."""
 
 import asyncio
 import json
@@ -530,7 +530,7 @@ async def test_an_update_needs_the_version_that_was_read(manager: Api) -> None:
 async def test_lagging_manager_catches_up_before_updating_a_service(
     manager: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It was cut off while another one took the service."""
+    """The manager was partitioned while another manager created the service."""
     view, barrier = manager.store.view, manager.store.barrier
     id = await create_and_settle(manager)
     seen = await current_service_version(manager, id)
@@ -636,12 +636,11 @@ async def test_services_are_found_by_what_they_use(manager: Api) -> None:
     }.items():
         for value in values:
             assert (name, value, await matching_services(**{name: value})) == (name, value, ["all"])
-        assert (
-            await matching_services(**{name: "99" if name == "publish" else "nothing"}) == []
-        )  # ids may begin with 99
+        # IDs may start with 99
+        assert await matching_services(**{name: "99" if name == "publish" else "nothing"}) == []
     assert await matching_services(secret="key", network="other") == []
     assert await matching_services(publish="53") == []
-    assert await matching_services(ancestor="busybox") == ["nothing"]  # the tag latest
+    assert await matching_services(ancestor="busybox") == ["nothing"]  # implies the tag `latest`
     assert (await manager.refused("GET", "/services", filters='{"publish":["x"]}'))[0] == 400
 
 
@@ -689,7 +688,7 @@ async def test_logs_require_stdout_or_stderr(manager: Api) -> None:
 
 
 async def test_task_without_spec_is_returned_with_a_container_spec(manager: Api) -> None:
-    """Docker's client takes it for granted that there is one."""
+    """The Docker client assumes that every task has a ContainerSpec."""
     view = manager.store.view()
     shown = shapes.task_json(view, Task(id="lost", service_id="gone"))
     assert "ContainerSpec" in shown["Spec"]
@@ -703,7 +702,7 @@ async def test_top_level_networks_stay_in_sync_with_task_template(manager: Api) 
     id = await create_and_settle(manager, Networks=[{"Target": "one"}])
 
     async def networks(agent: str = "", **changes: Any) -> tuple[list[str], list[str]]:
-        """At the top and in the task template, once a client has sent back what it saw with these changes."""
+        """Return the top-level and task template networks, after the client `agent` (if any) sends back the spec with `changes`."""
         seen = await manager.get(f"/services/{id}")
         if agent:
             changed = {**seen["Spec"], "Networks": [{"Target": n} for n in changes.get("top", [])]}

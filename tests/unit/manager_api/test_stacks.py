@@ -1,4 +1,4 @@
-"""Stacks over a manager's API: one transaction for a project, revisions, and what goes when nothing uses it."""
+"""Tests the manager's stack API: transactional deploys, plans, revisions and removal of unused objects."""
 
 import base64
 import time
@@ -39,7 +39,7 @@ def project(**services: Any) -> dict[str, Any]:
 
 
 def deploy_request(project: dict[str, Any], **contents: bytes) -> dict[str, Any]:
-    """`contents` by "secrets_key"."""
+    """Return a deploy request. Each keyword is SECTION_NAME, such as `secrets_key`, and gives that file's content."""
     packed = {name.replace("_", ".", 1): base64.b64encode(data).decode() for name, data in contents.items()}
     return {"Project": project, "Contents": packed, "By": "me@laptop"}
 
@@ -53,13 +53,13 @@ def shop_request(password: bytes = b"one", **web: Any) -> dict[str, Any]:
 async def deploy_stack(
     manager: Api, wanted: dict[str, Any], name: str = "shop", **query: str
 ) -> dict[str, dict[str, Any]]:
-    """What is said of each object that the file names, by its place there; of others by kind and name."""
+    """Deploy a stack and return the plan's steps, keyed by compose path, or by "KIND NAME" if not in the file."""
     plan = await manager.post(f"{PATH}/{name}", wanted, **query)
     return {step.get("Key") or f"{step['Kind']} {step['Name']}": step for step in plan["Steps"]}
 
 
 async def converge_tasks(manager: Api) -> None:
-    """All tasks that are wanted to run do, the others end."""
+    """Mark every task as running or shut down, according to its desired state."""
     await manager.settle()
     for task in manager.store.view().all(Task):
         wanted = task.desired_state.order <= TaskState.RUNNING.order
@@ -160,7 +160,7 @@ async def test_changing_driver_opts_of_an_existing_volume_is_rejected(
     assert (await deploy_stack(manager, make_request(**before)))["services.db"]["Action"] == "keep"
     await report_volumes({}, "shop_data")
     assert (await manager.refused("POST", f"{PATH}/shop", make_request(**after)))[0] == 400, "it was made without any"
-    await report_volumes(None, "shop_data")  # a node of an earlier release
+    await report_volumes(None, "shop_data")  # an older node reports no option hashes
     assert (await deploy_stack(manager, make_request(**after)))["services.db"]["Action"] == "update"
     await report_volumes({"shop_data": options_fingerprint(before)}, "shop_data")
     assert (await deploy_stack(manager, make_request(**after)))["services.db"]["Action"] == "keep", (
@@ -400,7 +400,7 @@ async def test_anonymous_volumes_are_renewed_only_when_tasks_are_replaced(manage
 
 
 async def test_plan_notes_node_bound_services_and_volumes(manager: Api) -> None:
-    """Not where there is only one."""
+    """The notes are omitted in a single-node cluster."""
     deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}}
     places = {name: {PINNED_NODE_KEY: {"id": "n", "reason": f"./{name} is a folder of node n"}} for name in ("a", "b")}
     wanted = deploy_request(project(db={"volumes": ["/d"], "deploy": deploy}, web={"deploy": deploy}, **places))

@@ -1,4 +1,4 @@
-"""Services are stopped and started over the API."""
+"""Tests stopping and starting services through the API."""
 
 from msgspec.structs import replace
 
@@ -12,7 +12,7 @@ PATH = "/shoal/v1/cluster/services/web"
 
 
 async def desired_and_stopped(manager: Api) -> tuple[int, bool]:
-    """The tasks that are wanted, and whether it says that it is stopped."""
+    """Return the desired task count of the only service, and whether it is stopped."""
     [found] = await manager.get("/services", status="1")
     return found["ServiceStatus"]["DesiredTasks"], found.get("Stopped", False)
 

@@ -1,4 +1,4 @@
-"""Targets of backups in the managers' store, and which node does the work."""
+"""Tests how managers store backup targets and choose the node that runs a backup or restore."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""The use of services in the last days: as all managers know it, and as different people see it."""
+"""Tests the usage history API: aggregation across managers and per-user visibility."""
 
 import time
 from collections.abc import AsyncIterator, Mapping

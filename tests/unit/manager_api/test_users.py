@@ -1,4 +1,4 @@
-"""Users: who they are, what proves them, and what is refused."""
+"""Tests the user API: roles, tokens, certificates and validation."""
 
 from base64 import b64encode
 from collections.abc import AsyncIterator
@@ -142,12 +142,12 @@ async def test_a_user_has_several_tokens_each_with_a_name(api: Api) -> None:
 
 
 async def test_additional_tokens_are_rejected_while_a_manager_is_outdated(api: Api, server: Manager) -> None:
-    """So the page goes on with the token that it has until all are upgraded."""
+    """The dashboard therefore keeps using its current token until every manager is upgraded."""
     token = (await api.post(PATH, {"Name": "ann", "Role": "admin"}))["Token"]
     engine = EngineDescription(engine_version="0.1")
     older = Node(id="old", spec=NodeSpec(role="manager"), description=NodeDescription(hostname="old", engine=engine))
     await server.put(older)
-    passed_on = EngineDescription(engine_version=NODE_VERSION)  # by the older one, which left out what it does not know
+    passed_on = EngineDescription(engine_version=NODE_VERSION)  # the older manager dropped unknown fields
     newer = replace(older, id="new", description=NodeDescription(hostname="new", engine=passed_on))
     await server.put(newer)
     status, message = await api.refused("POST", f"{PATH}/ann/tokens", {"Name": "x"})

@@ -1,4 +1,4 @@
-"""Where the cluster's volumes are."""
+"""Tests the cluster volume API: listing, moving, replica checks and removal."""
 
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
@@ -55,7 +55,7 @@ async def test_list_shows_primary_nodes_and_services_of_each_volume(manager: Api
 
 
 async def add_replicated_volume(manager: Api) -> None:
-    """Volume shop_data is on node1, with a copy on node2; node3 has neither."""
+    """Add five nodes and the volume shop_data, with its primary on node1 and a replica on node2."""
     nodes = [
         Node(
             id=f"node{number}",
@@ -131,7 +131,7 @@ async def test_placement_tracking_can_be_enabled_for_all_services(manager: Api) 
 
 
 async def replica_findings(manager: Api, hours: float) -> list[str]:
-    """What the doctor says of copies so long after they were taken."""
+    """Return the doctor's replica findings as of `hours` after the snapshot was taken."""
     view = manager.store.view()
     later = cast(View, SimpleNamespace(all=view.all, get=view.get, find=view.find, now=NOW + timedelta(hours=hours)))
     return [finding.text for finding in volume_checks.check_replicas(later)]
@@ -140,7 +140,7 @@ async def replica_findings(manager: Api, hours: float) -> list[str]:
 async def test_doctor_reports_stale_or_missing_replicas(manager: Api) -> None:
     await add_replicated_volume(manager)
     (home,) = manager.store.view().all(VolumeHome)
-    age = (home.created_at - NOW).total_seconds() / 3600  # of the volume itself
+    age = (home.created_at - NOW).total_seconds() / 3600  # hours from the snapshot to the placement's creation
     assert await replica_findings(manager, age) == []
     assert "no copy that is younger than" in (await replica_findings(manager, age + 1))[0]
     troubled = home.states | {"node2": VolumeState(trouble="no space left on node host2")}

@@ -1,6 +1,7 @@
-"""Each way of the manager's API to each object of another stack, as a user of stacks goes it: all of it is as if it were not there.
+"""Checks that no manager API route lets a stack-scoped user distinguish another stack's objects from nonexistent ones.
 
-The ways come from the routes and from the fields of requests, so new ones are walked, too. What each role may is common/kinds.py's.
+The cases are generated from the route table and the request types, so new routes and fields are covered automatically. Role
+permissions are defined in common/kinds.py.
 """
 
 import json
@@ -50,20 +51,20 @@ from tests.unit.manager_api.test_stacks import PATH as STACKS
 from tests.unit.manager_api.test_stacks import deploy_request, project
 
 ALICE, BOB = Caller("alice", "deploy", ("shop",)), Caller("bob", "deploy", ("blog",))
-USERS = {"shop": (ALICE, 8081), "blog": (BOB, 8082)}  # stack → its user, and its port
+USERS = {"shop": (ALICE, 8081), "blog": (BOB, 8082)}  # stack -> (user, port)
 FieldPath = tuple[str | int, ...]
-StatusAndBody = tuple[int, str]  # status and text
+StatusAndBody = tuple[int, str]  # status and body
 SHARED_OBJECTS = (
     ("secret", "ID", {"Data": "eA=="}),
     ("config", "ID", {"Data": "eA=="}),
     ("network", "Id", {"Driver": "overlay"}),
 )
 STREAMING_PATHS = ("/shoal/v1/events", "/shoal/v1/users", "/shoal/v1/cluster/watch")
-VERSIONS = ("1.24", "1.52")  # the oldest of the Engine API, and the newest
+VERSIONS = ("1.24", "1.52")  # oldest and newest Engine API versions
 
 
 def forwarded_headers(asker: Caller, version: str = VERSIONS[-1]) -> dict[str, str]:
-    """Headers of a user's requests, as his node hands them on."""
+    """Return the headers that a node adds when it forwards a request from `asker`."""
     caller.set_caller(asker)
     found = caller.caller_headers() | {FORWARDED_HEADER: version, "User-Agent": "shoal"}
     caller.set_caller(caller.DAEMON)
@@ -71,7 +72,7 @@ def forwarded_headers(asker: Caller, version: str = VERSIONS[-1]) -> dict[str, s
 
 
 def test_every_route_maps_to_a_kind_and_matches_its_role_permissions() -> None:
-    """A new route has to be below a path that common/kinds.py names; its row says what the route may be marked with."""
+    """Every route must be under a path listed in common/kinds.py, whose entry determines the roles it may allow."""
     kinds = {route: permissions_for_path(route.split()[1]) for route in ROUTE_POLICY if route != "* /{cluster_path}"}
     assert [route for route, kind in kinds.items() if kind is None] == []
     for kind in KIND_PERMISSIONS:
@@ -83,7 +84,7 @@ def test_every_route_maps_to_a_kind_and_matches_its_role_permissions() -> None:
 
 
 def deployment(stack: str, port: int, replicas: int = 2) -> dict[str, Any]:
-    """One of everything, each called STACK_it."""
+    """Return a deploy request with one object of each kind, each named STACK_it."""
     web = {
         "secrets": ["it"],
         "configs": ["it"],
@@ -99,7 +100,7 @@ def deployment(stack: str, port: int, replicas: int = 2) -> dict[str, Any]:
 
 
 class TwoStackCluster:
-    """Two stacks of a user each, with one of everything."""
+    """A cluster with two stacks, each with its own user and one object of each kind."""
 
     def __init__(self, manager: Api) -> None:
         self.manager = manager
@@ -130,7 +131,7 @@ class TwoStackCluster:
         return [object for kind in STORED for object in view.all(kind) if owners.owner_of(object) == stack]
 
     def routes(self) -> list[tuple[str, str]]:
-        """Methods and paths; what removes comes last."""
+        """Return the (method, path) of every route, with DELETE routes last."""
         found = {(route.method, route.resource.canonical) for route in self.manager.client.app.router.routes()}
         return sorted((found - {("HEAD", path) for _, path in found}), key=lambda one: (one[0] == "DELETE", one))
 
@@ -138,7 +139,7 @@ class TwoStackCluster:
         data = None if given is None else msgspec.json.encode(given)
         headers = {"Content-Type": "application/json", **forwarded_headers(asker)}
         if path.startswith("/shoal/v1/") and not path.startswith("/shoal/v1/cluster/"):
-            del headers[FORWARDED_HEADER]  # what his node asks in his name
+            del headers[FORWARDED_HEADER]  # a request that the node makes on the user's behalf
         async with self.manager.client.request(method, path, data=data, params=params, headers=headers) as response:
             return response.status, await response.text()
 
@@ -146,7 +147,7 @@ class TwoStackCluster:
 async def real_and_missing_responses(
     text: str, ask: Callable[[str], Awaitable[StatusAndBody]]
 ) -> tuple[StatusAndBody, StatusAndBody]:
-    """What is said of what `text` names, and of what is not there; each with N for the name."""
+    """Return the responses for the name `text` and for a nonexistent name, with the name masked in both."""
     (found, of_one), (nothing, of_none) = await ask(text), await ask(nonexistent_name(text))
     return (found, normalize_response(of_one, text)), (nothing, normalize_response(of_none, nonexistent_name(text)))
 
@@ -165,7 +166,7 @@ def identifiers_of(object: Any) -> Iterator[str]:
 
 
 def objects_for_path(path: str, objects: list[Any]) -> list[Any]:
-    """Those that a path is about: all, where it is about none that stacks have."""
+    """Return the objects of the kind that `path` addresses, or all of them if it addresses no such kind."""
     if "{" not in path:
         return []
     word = "tasks" if path.startswith(LOCATE_PATH) else path.partition("/{")[0].rpartition("/")[2]
@@ -173,7 +174,7 @@ def objects_for_path(path: str, objects: list[Any]) -> list[Any]:
 
 
 async def request_for(site: TwoStackCluster, path: str, object: Any) -> tuple[object, dict[str, str]]:
-    """The body and the parameters of who knows everything of the object, and leaves it as it is."""
+    """Return a valid body and query parameters for `path` that leave the object's spec unchanged."""
     if path == f"{STACKS}/{{name}}":
         return deployment(object.spec.name, USERS[object.spec.name][1]), {}
     kind = f"{type(object).__name__.lower()}s"
@@ -253,7 +254,7 @@ async def test_watch_stream_omits_changes_in_other_stacks(site: TwoStackCluster)
 
 
 async def test_registry_hides_repositories_of_other_stacks(site: TwoStackCluster) -> None:
-    """Who may push there at all, nodes say before (worker/registry/accounts.py)."""
+    """Push permission is checked earlier, by the node (worker/registry/accounts.py)."""
     image, layer = fake_digest("image8082"), fake_digest("layer8082")
     for path, given in (
         (registry.FIND_MANIFEST, {"repository": "N", "reference": "latest"}),
@@ -299,7 +300,7 @@ async def test_view_role_sees_everything_except_secrets(site: TwoStackCluster) -
 
 
 def string_field_paths(type: inspect.Type, place: FieldPath = ()) -> Iterator[FieldPath]:
-    """Where a request of this type can have a text."""
+    """Yield the path of every string field in a request of this type."""
     match type:
         case inspect.StructType(fields=fields):
             for field in fields:
@@ -316,7 +317,7 @@ def string_field_paths(type: inspect.Type, place: FieldPath = ()) -> Iterator[Fi
 
 
 def with_field_value(given: Any, place: FieldPath, text: str) -> Any:
-    """`given` with the text there, and with what has to be around it."""
+    """Return a copy of `given` with `text` at `place`, creating parent containers as needed."""
     if not place:
         return text
     first, *rest = place
@@ -326,7 +327,7 @@ def with_field_value(given: Any, place: FieldPath, text: str) -> Any:
 
 
 async def test_no_service_field_can_reference_another_stack(site: TwoStackCluster) -> None:
-    """Whatever names something there is answered as if it named nothing."""
+    """A reference to another stack's object gets the same response as a reference to a nonexistent one."""
     before = site.of("blog")
     shown = await site.manager.get("/services/shop_it")
     ids = [object.id for object in before if isinstance(object, Secret | Config | Network | Service)]
@@ -395,7 +396,7 @@ async def test_compose_file_cannot_reference_objects_of_another_stack(
 
 
 async def test_shared_resource_conflicts_do_not_name_other_stacks(site: TwoStackCluster) -> None:
-    """Ports, subnets, VXLAN ids, and what an admin opened to all."""
+    """The conflicts involve ports, subnets, VXLAN IDs and objects that an admin shared with all stacks."""
     (network,) = (one for one in site.of("blog") if isinstance(one, Network) and one.spec.name == "blog_it")
     ports = {"EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]}}
     own = {"Name": "shop_open", "Labels": {STACK_LABEL: "shop", SHARED_LABEL: ""}}

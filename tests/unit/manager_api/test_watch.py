@@ -1,4 +1,4 @@
-"""The cluster at a glance and its changes, as dashboards follow them."""
+"""Tests the watch stream, which sends dashboards a cluster summary and then its changes."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -26,7 +26,7 @@ class WatchReader:
         return self.last
 
     async def until(self, kind: str, **wanted: object) -> dict[str, Any]:
-        """The first object of that kind in a later line that looks so."""
+        """Read lines until one has an object of `kind` with the given field values, and return that object."""
         while True:
             for found in (await self.next()).get(kind, ()):
                 if found.items() >= wanted.items():

@@ -1,4 +1,4 @@
-"""Web addresses as requests give them to services."""
+"""Tests the API for services' web routes: validation, conflicts and status."""
 
 import asyncio
 from base64 import b64encode
@@ -111,7 +111,7 @@ async def test_rejected_raw_lines_are_reported_only_for_their_route(manager: Api
 
 
 async def test_only_the_first_route_or_port_replaces_tasks(manager: Api) -> None:
-    """Those that run are on no network by which others lead to them."""
+    """The tasks are replaced because the running ones are not on a network that other nodes can route to."""
     id = await create(manager, "web")
     versions = []
     for more in ({"Web": [SHOP]}, {"Web": [SHOP], "EndpointSpec": {"Ports": [{"TargetPort": 80}]}}, {}):
@@ -160,7 +160,7 @@ async def test_route_list_shows_pending_health_check_and_unicode_names(manager: 
 
 
 async def test_route_with_custom_certificate_reports_its_status(manager: Api, tmp_path: Path) -> None:
-    """Its owner hears in time that it ends; who looks at the list sees no key and no password."""
+    """The route list warns before the certificate expires, and exposes no key or password."""
     authority = CertificateAuthority(tmp_path / "ca")
 
     async def create_route(text: str, **more: Any) -> Any:
@@ -226,7 +226,7 @@ async def set_label_source(manager: Api, labels: str) -> None:
 
 
 async def test_traefik_labels_create_routes_only_while_enabled(manager: Api) -> None:
-    """The tasks join the network by which nodes lead to them, so new ones take over."""
+    """Enabling the labels replaces the tasks, which must join the network that the proxies route over."""
     id = await create(manager, "web", Labels=traefik_labels("shop.example.com"))
     await create(
         manager, "old", TaskTemplate={"ContainerSpec": {"Image": "x", "Labels": traefik_labels("old.example.com")}}

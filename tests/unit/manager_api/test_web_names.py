@@ -1,4 +1,4 @@
-"""Where the names of web addresses lead, and what a manager makes of it."""
+"""Tests the doctor's checks of route hostnames, proxies and the ACME CA."""
 
 import asyncio
 import socket
@@ -28,7 +28,7 @@ SHOP = "shop.example.com"
 
 @asynccontextmanager
 async def canned_server(*answers: str) -> AsyncIterator[tuple[int, list[str]]]:
-    """Its port, and what it was asked. It says the answers one by one, and then ends."""
+    """Run a server that writes `answers` and closes the connection. Yield its port and the requests it receives."""
     asked: list[str] = []
 
     async def handle_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -44,7 +44,7 @@ async def canned_server(*answers: str) -> AsyncIterator[tuple[int, list[str]]]:
 
 @asynccontextmanager
 async def cluster_view(*hosts: str, config: WebConfig = WebConfig()) -> AsyncIterator[View]:  # noqa: B008 (it is immutable)
-    """One node that is down, so that nobody asks it, and a service with these addresses."""
+    """Yield a view with a service that has these routes, and one node, which is down so that it is never probed."""
     async with open_store(MemoryLog()) as store:
         node = Node(id="n", description=NodeDescription(hostname="n"), status=NodeStatus(state="down", addr=LOOPBACK))
         spec = ServiceSpec(name="web", web=[WebRoute(host=host, tls="off") for host in hosts])
@@ -103,7 +103,7 @@ async def test_recheck_resolves_only_hostnames_that_failed(manager: Api) -> None
 
     def fake_resolve(host: str) -> list[str]:
         asked.append(host)
-        return []  # nothing is wrong any more
+        return []  # the lookup no longer fails
 
     names = HostnameChecker(fake_resolve)
     names.problems[SHOP] = HostnameProblem("DNS does not know the name", "")

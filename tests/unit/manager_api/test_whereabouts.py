@@ -1,4 +1,4 @@
-"""Which task's container is meant by what a user types."""
+"""Tests resolving a container name or ID to a task."""
 
 from datetime import UTC, datetime
 

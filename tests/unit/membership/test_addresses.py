@@ -1,4 +1,4 @@
-"""What --listen-addr, --advertise-addr and --data-path-addr mean on a machine."""
+"""Tests how --listen-addr, --advertise-addr and --data-path-addr are resolved on a host."""
 
 from ipaddress import ip_address
 

@@ -1,4 +1,4 @@
-"""The worker's client of its manager."""
+"""Tests the worker's client for the manager API."""
 
 import asyncio
 from pathlib import Path
@@ -22,7 +22,7 @@ async def test_closed_client_returns_defaults_or_raises_unavailable(tmp_path: Pa
 
 
 async def test_get_is_retried_after_a_dropped_connection_but_post_is_not(tmp_path: Path) -> None:
-    """The first answer is cut off; a change is not made twice."""
+    """The server drops the first request of each kind. A write must not be applied twice."""
     asked: list[str] = []
 
     async def handle_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

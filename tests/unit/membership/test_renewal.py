@@ -1,4 +1,4 @@
-"""When a node renews its certificate."""
+"""Tests when a node renews its certificate."""
 
 import time
 from datetime import timedelta
@@ -24,7 +24,7 @@ from worker.membership.membership import MIN_RENEWAL_INTERVAL, Membership
     ("life", "least"), [(timedelta(days=90), 86400), (timedelta(seconds=30), MIN_RENEWAL_INTERVAL)]
 )
 def test_backdated_certificate_does_not_cause_a_renewal_loop(tmp_path: Path, life: timedelta, least: float) -> None:
-    """They begin two days ago."""
+    """The test certificates are backdated by two days."""
     nobody: Any = None
     identity = RootIssuer().identity("node1", life=life)
     membership = Membership(Settings(root=tmp_path, state=tmp_path), IdentityFile(tmp_path), identity, nobody)

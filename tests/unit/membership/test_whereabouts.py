@@ -1,4 +1,4 @@
-"""A node whose machine has another address, and a copy of a node."""
+"""Tests detection of a changed host address and of a cloned node."""
 
 import asyncio
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""What the alert rules and the dashboard ask for is what Shoal tells."""
+"""Checks that Shoal exports the metrics that the alert rules and the Grafana dashboard query."""
 
 import json
 import re
@@ -40,7 +40,7 @@ from worker.web.proxy import WebProxy
 MONITORING_DIR = Path(__file__).parents[3] / "packaging" / "monitoring"
 PANELS: list[dict[str, Any]] = json.loads((MONITORING_DIR / "dashboard.json").read_text())["panels"]
 BACKUP_STATUS = {"data": ActivePlan(BackupPlan(to="offsite"), BackupStatus(target="offsite", since=1.0))}
-HISTOGRAM_SUFFIX = re.compile(r"_(bucket|sum|count)$")  # of a histogram
+HISTOGRAM_SUFFIX = re.compile(r"_(bucket|sum|count)$")  # histogram series
 
 
 async def manager_metrics(*objects: StoredObject) -> str:
@@ -57,7 +57,7 @@ async def manager_metrics(*objects: StoredObject) -> str:
 
 
 async def node_metrics(folder: Path, identity: Identity, refused: int = 0, certificate: str = "") -> str:
-    """Whose manager has nothing to tell."""
+    """Return the metrics page of a node whose manager contributes no metrics."""
 
     async def empty_response(*_: object, **__: object) -> bytes:
         return b""
@@ -82,7 +82,7 @@ async def node_metrics(folder: Path, identity: Identity, refused: int = 0, certi
 
 
 def promql_queries() -> Iterator[tuple[str, str]]:
-    """(who asks, the expression)"""
+    """Yield (alert name or panel title, PromQL expression) for every query."""
     for group in yaml.safe_load((MONITORING_DIR / "alerts.yaml").read_text())["groups"]:
         yield from ((rule["alert"], rule["expr"]) for rule in group["rules"])
     yield from ((panel["title"], target["expr"]) for panel in PANELS for target in panel["targets"])

@@ -1,4 +1,4 @@
-"""Numbers as Prometheus reads them."""
+"""Tests the Prometheus exposition format."""
 
 import subprocess
 import sys

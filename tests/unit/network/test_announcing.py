@@ -1,4 +1,4 @@
-"""What neighbours hear when a container with a MAC address of its choice is gone."""
+"""Tests the frames that update neighbor caches after a container with a custom MAC address is removed."""
 
 import struct
 from ipaddress import ip_address, ip_network
@@ -10,7 +10,7 @@ MAC = bytes.fromhex("02420a000005")
 
 
 def test_gratuitous_arp_has_identical_sender_and_target() -> None:
-    """Otherwise the kernel takes it for no announcement, and for a second keeps what it has."""
+    """Otherwise the kernel does not treat the reply as gratuitous, and keeps its old entry for a second."""
     sent = build_announcement(ip_address("10.0.0.5"), MAC)
     assert sent[:14] == b"\xff" * 6 + MAC + b"\x08\x06"
     assert sent[22:] == (MAC + bytes([10, 0, 0, 5])) * 2

@@ -1,3 +1,5 @@
+"""Tests the DNS wire format and name resolution of the embedded resolver."""
+
 import struct
 from ipaddress import ip_address
 
@@ -120,7 +122,7 @@ def endpoint(address: str, *names: str, network: str = "n1") -> Endpoint:
 
 
 class SyncedNames:
-    """What a resolver knows that hears of each change, and of the whole once more."""
+    """A resolver's name table that applies incremental updates and checks them against a full resync."""
 
     def __init__(self) -> None:
         self.table, self._names = NameTable(), RecordStore()
@@ -191,7 +193,7 @@ def test_service_names() -> None:
 
 
 def test_task_names_resolve_before_the_task_is_ready() -> None:
-    """Unless another one serves in its slot."""
+    """The slot name resolves to a starting task only if no other task in that slot is ready."""
     known = SyncedNames()
     starting = Backend(task_id="t2", slot=2, container_name="web.2.t2", address="10.0.0.6", ready=False, started=True)
     follower = Backend(task_id="t3", slot=1, container_name="web.1.t3", address="10.0.0.7", ready=False, started=True)

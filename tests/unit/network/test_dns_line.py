@@ -1,4 +1,4 @@
-"""A connection to a resolver: it is asked only whether all is done where it was told something."""
+"""Tests the daemon's connection to the resolver process."""
 
 import asyncio
 import socket

@@ -1,4 +1,4 @@
-"""What the network doctor counts."""
+"""Tests the network doctor's counters."""
 
 from typing import Any
 
@@ -28,7 +28,7 @@ async def test_differences_remaining_after_repair_are_counted_until_fixed(
     threads: Any = None
     made = NetworkDoctor(threads, [lambda: [check]])
     await made.run_checks()
-    assert made.unrepaired_count == 0  # nothing was tried yet
+    assert made.unrepaired_count == 0  # no repair attempted yet
     await made.run_checks(repair=True)
     assert (made.unrepaired_count, made.repairs["bridge"]) == (1, 1)
     await made.run_checks(repair=True)

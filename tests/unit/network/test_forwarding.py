@@ -1,4 +1,4 @@
-"""Entries of tunnels: what follows from peers, which messages bring it about, and that only differences are sent."""
+"""Tests VXLAN forwarding: the FDB and neighbor entries for peers, their netlink messages, and the mesh rules."""
 
 from ipaddress import ip_address
 
@@ -36,7 +36,9 @@ def format_messages(messages: list[Message]) -> list[str]:
 
 
 def test_messages_for_a_new_peer() -> None:
-    """As `bridge fdb replace MAC dev vx dst HOST self master static` and `ip neigh replace IP lladdr MAC dev vx nud permanent`."""
+    """The messages match `bridge fdb replace MAC dev vx dst HOST self master static` and `ip neigh replace IP lladdr MAC dev vx
+    nud permanent`.
+    """
     assert format_messages(forwarding.add_messages(7, NO_PEERS, ONE_PEER)) == [
         "28 500 07000000 07000000 42000600 0a000200 02420a00 00050000 08000100 c0000201",
         "28 500 02000000 07000000 80000000 08000100 0a000005 0a000200 02420a00 00050000",
@@ -59,7 +61,7 @@ def test_messages_for_a_removed_peer() -> None:
             forwarding.desired_entries([peer("10.0.0.5", host="192.0.2.9")]),
             1,
             0,
-        ),  # it moved: its neighbour entry stays true
+        ),  # moved: the neighbor entry is still valid
         (forwarding.desired_entries([peer("10.0.0.5"), peer("10.0.0.6")]), 2, 0),
         (forwarding.desired_entries([peer("10.0.0.6")]), 2, 3),
         (ForwardingEntries({**ONE_PEER.fdb}, {}), 0, 1),

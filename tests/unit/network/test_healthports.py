@@ -1,4 +1,4 @@
-"""What a load balancer is told at a health port."""
+"""Tests the responses that a health port gives to external load balancers."""
 
 import json
 

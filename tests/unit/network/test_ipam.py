@@ -127,7 +127,7 @@ def test_allocation_errors_state_their_cause() -> None:
 
 @given(st.integers(24, 32), st.lists(st.tuples(st.booleans(), st.integers(0, 255)), max_size=300))
 def test_no_address_is_allocated_twice(length: int, steps: list[tuple[bool, int]]) -> None:
-    """Against a model: a set of what is out."""
+    """Compare the pool with a model: the set of allocated addresses."""
     pool = AddressPool(
         completed_ipam(IPAMPool(subnet=f"10.0.0.0/{length}", gateway="10.0.0.0" if length == 32 else "")).config[0]
     )

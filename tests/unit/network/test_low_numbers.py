@@ -1,4 +1,4 @@
-"""nftables contexts in a process that has more files open than select() can count."""
+"""Tests opening nftables contexts in a process whose file descriptors exceed the limit of select()."""
 
 import os
 import resource
@@ -12,7 +12,7 @@ from worker.network.kernel.low_numbers import FD_SETSIZE, LowFdPool
 
 @pytest.fixture
 def numbers() -> Iterator[LowFdPool]:
-    """With no free number below the limit but those that it keeps."""
+    """Yield a reserve of two low descriptors, with every other descriptor below the limit in use."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard < FD_SETSIZE + 100:
         pytest.skip("this machine does not allow so many open files")

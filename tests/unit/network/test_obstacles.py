@@ -1,4 +1,4 @@
-"""Which of other programs' firewalls stop containers, by what nft lists, and what opens them."""
+"""Tests finding other firewalls that block container traffic in nft output, and the suggested fixes."""
 
 from ipaddress import ip_network
 

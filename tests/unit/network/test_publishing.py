@@ -1,4 +1,4 @@
-"""Which host port each of a container's published ports gets."""
+"""Tests allocating host ports for a container's published ports."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -11,7 +11,7 @@ from worker.network.firewall.port_mapping import PortPublisher
 
 
 class FakePortAllocator:
-    """Host ports of which the lowest free one from 40001 on is given where none is asked for."""
+    """A fake port allocator that picks the lowest free port, starting at 40001 if none is requested."""
 
     def __init__(self) -> None:
         self.held: set[int] = set()

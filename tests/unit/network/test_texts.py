@@ -1,4 +1,4 @@
-"""Texts for nft and for containers' files, and the reading of options."""
+"""Tests network option parsing, containers' resolv.conf and hosts entries, and generated nftables rules."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What a WireGuard device is told, in each of its two languages, and the rules around it."""
+"""Tests WireGuard device configuration over the userspace API and generic netlink, and its nftables rules."""
 
 import base64
 import struct
@@ -108,7 +108,7 @@ public_key={"03" * 32}
 
 
 def parse_messages(messages: list[Message]) -> WireGuardConfig:
-    """As a kernel would show what it was told."""
+    """Parse set messages as if the kernel had returned them in a dump."""
     assert all(len(message.body) < 1 << 16 for message in messages)
     return generic.parse_device(message.body for message in messages)
 

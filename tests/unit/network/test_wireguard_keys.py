@@ -1,4 +1,4 @@
-"""When a node's keys change: announced before use, in turn, forgotten after."""
+"""Tests WireGuard key rotation: a key is announced before use, nodes switch in turn, and the old key is dropped."""
 
 from collections.abc import Callable
 from itertools import count
@@ -28,7 +28,7 @@ def make_keyring(**fields: object) -> Keyring:
 
 
 def test_public_key_and_address_are_derived_from_the_private_key() -> None:
-    # Of RFC 7748, section 6.1
+    # Test vector from RFC 7748, section 6.1.
     alice = keys.make_key_pair(bytes.fromhex("77076d0a7318a57d3c16c17251b26645df4c2f87ebc0992ab177fba51db92c2a"))
     assert alice.public == "hSDwCYkwp1R0i33ctD73Wg2/Og0mOBr066SpjqqbTmo="
     address = keys.tunnel_address(alice.public)

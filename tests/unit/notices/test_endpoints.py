@@ -1,4 +1,4 @@
-"""Receivers by the API: what is refused, and what is never shown."""
+"""Tests the notification receiver API: validation and protection of secrets."""
 
 from collections.abc import AsyncIterator
 

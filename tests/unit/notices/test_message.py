@@ -1,4 +1,4 @@
-"""Messages as the servers want them, in which users' text stays text."""
+"""Tests notification formats and destinations, including the escaping of user-supplied text."""
 
 from datetime import UTC, datetime
 from email import message_from_bytes

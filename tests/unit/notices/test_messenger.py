@@ -1,4 +1,4 @@
-"""What the leader sees, and how it reaches a receiver."""
+"""Tests how the leader detects alerts and delivers them to receivers."""
 
 import asyncio
 from dataclasses import replace
@@ -31,7 +31,7 @@ NODES = [
 
 
 class FakeDispatcher:
-    """Stands for the dispatcher: n1 has said all, and the older one nothing beside its network."""
+    """A fake dispatcher: n1 returns a full doctor report, and other nodes return only a network report."""
 
     def __init__(self) -> None:
         self.findings = [Finding(level=ERROR, topic="clock", text="late"), DISK]
@@ -95,7 +95,7 @@ async def test_notification_is_retried_and_not_repeated_by_a_new_leader() -> Non
             now[0] += MIN_RETRY_DELAY
             await eventually(lambda: receiver().trouble == "")
         assert [message.title for message in post.sent] == ["Shoal: node n2: this node is down"]
-        async with background_tasks(Notifier(context(server), post, lambda: now[0]).run()):  # another leader
+        async with background_tasks(Notifier(context(server), post, lambda: now[0]).run()):  # a new leader
             await server.put(changed(server.node("n2"), status=NodeStatus(state="ready")))
             await eventually(lambda: not receiver().faults)
         assert [message.title for message in post.sent[1:]] == ["Shoal: node n2: it is back"]

@@ -1,4 +1,4 @@
-"""Which faults a receiver is told of, in virtual time."""
+"""Tests alert debouncing in virtual time."""
 
 from datetime import timedelta
 
@@ -21,7 +21,7 @@ NODE = Alert(topic="nodes", about="m2", level=ERROR, text="m2 is down")
 
 
 class DebounceHarness:
-    """One receiver that `say` tells at once of what it is owed."""
+    """Simulates a single receiver and its debouncer."""
 
     def __init__(self, **spec: object) -> None:
         made = replace(ReceiverSpec(name="ops", form="webhook", after=DEBOUNCE_SECONDS * SECOND), **spec)
@@ -31,7 +31,7 @@ class DebounceHarness:
         self.ends = "over"
 
     def look(self, *faults: Alert, passed: float = 1) -> dict[str, Alert]:
-        """What the receiver is owed then."""
+        """Advance the clock by `passed` seconds with `faults` active, and return the pending notifications."""
         self.now += passed
         there = {fault.key: fault for fault in faults}
         at = EPOCH + timedelta(seconds=self.now)

@@ -1,4 +1,4 @@
-"""Messages go to the server that was named, or nowhere."""
+"""Tests that notifications are delivered only to the configured server."""
 
 import asyncio
 import ssl

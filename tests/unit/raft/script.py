@@ -1,24 +1,25 @@
-"""Scenarios of the Raft core as text: commands after "> ", and below each the whole trace that it leaves.
+"""Interprets Raft scenario scripts, in which each command follows "> " and its full trace appears below it.
 
 Commands:
-  group ID… [learners ID…]     begin with these members, all empty
-  tick ID… N                   N ticks of these members' clocks
-  campaign ID                  stand for election
-  lead ID                      be elected and commit a first entry, with no word of how
-  propose ID WORD…             propose these entries together; x*70 is a long one
-  change ID voters ID… [learners ID…]    propose a configuration
-  transfer ID TO               hand over leadership
-  read ID TICKET               ask for a read index
-  compact ID                   snapshot what is applied and cut the log behind it
-  crash ID, start ID           power off, losing what is not persisted; power on
-  cut ID…                      lose all that is sent to or from these members; "cut" alone heals
-  ready ID                     carry out what one member has to do; what it sends waits
-  again                        deliver once more all that was delivered by the last deliver or run
-  deliver                      deliver all that waits
-  run                          ready for all and deliver, until nothing moves
-  status                       one line for each member
+  group ID… [learners ID…]     start with these members, all with empty logs
+  tick ID… N                   advance these members' clocks by N ticks
+  campaign ID                  start an election
+  lead ID                      win an election and commit the first entry; traces only the result
+  propose ID WORD…             propose these entries as one batch; x*70 is 70 bytes long
+  change ID voters ID… [learners ID…]    propose a configuration change
+  transfer ID TO               transfer leadership
+  read ID TICKET               request a read index
+  compact ID                   snapshot the applied state and discard the log up to it
+  crash ID, start ID           power off, losing unpersisted state; power on
+  cut ID…                      drop all messages to or from these members; "cut" alone heals
+  ready ID                     process one member's pending work; its messages are queued
+  again                        redeliver the messages of the last deliver or run
+  deliver                      deliver all queued messages
+  run                          repeat ready for all members and deliver, until idle
+  status                       print one line per member
 
-Trace: "a>b Append …" is a message sent ("a>b lost …" over a cut path), "a persists …" and "a applies …" what its driver did.
+In the trace, "a>b Append …" is a sent message and "a>b lost …" a dropped one. "a persists …" and "a applies …" are actions of the
+member's driver.
 """
 
 from collections.abc import Callable
@@ -34,7 +35,7 @@ SETTINGS = Settings(election=10, heartbeat=3, batch=64, window=3)
 
 
 class FixedRandom(Random):
-    """Every election timeout is 15 ticks, so that scripts say who stands first; a lease lasts 10."""
+    """Fixes the election timeout at 15 ticks, so the script decides which member campaigns first. A lease lasts 10 ticks."""
 
     def randrange(self, *_: object, **__: object) -> int:
         return 5
@@ -50,7 +51,7 @@ class Script:
         self._trace: list[str] = []
 
     def perform(self, command: str) -> list[str]:
-        """Carry out one command; returns its trace."""
+        """Run one command and return its trace."""
         self._trace = []
         verb, *words = command.split()
         act: Callable[..., None] = getattr(self, f"do_{verb}")
@@ -175,13 +176,13 @@ class Script:
 
 
 def parse_config(words: tuple[str, ...]) -> Config:
-    """a b learners c"""
+    """Parse a member list such as "a b learners c"."""
     split = words.index("learners") if "learners" in words else len(words)
     return Config(voters=frozenset(words[:split]), learners=frozenset(words[split + 1 :]))
 
 
 def expand_payload(word: str) -> bytes:
-    """x*70 → 70 times x"""
+    """Expand "x*70" to 70 repetitions of "x"."""
     text, _, count = word.partition("*")
     return text.encode() * int(count or 1)
 
@@ -213,7 +214,7 @@ def show_persisted(ready: Ready) -> str:
 
 
 def show_message(message: Message) -> str:
-    """The message's kind and fields, as they are worth reading."""
+    """Format a message's type and fields, omitting empty and uninformative ones."""
     words = [type(message).__name__, f"term {message.term}"]
     for name in message.__struct_fields__[3:]:
         value = getattr(message, name)

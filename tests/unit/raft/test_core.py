@@ -1,4 +1,4 @@
-"""Single steps of the core that scripts do not show well."""
+"""Tests individual steps of the Raft core that scenario scripts do not show well."""
 
 from random import Random
 
@@ -137,5 +137,5 @@ def test_removed_member_is_ignored_while_the_leader_is_active() -> None:
         assert (member.state.term, member.state.leader) == (1, "b")
     for _ in range(member.state.settings.election):
         member.tick()
-    member.step(Heartbeat("d", "a", 9, 0))  # by now this member may be the one that is behind
+    member.step(Heartbeat("d", "a", 9, 0))  # after the timeout, this member may be the stale one
     assert (member.state.term, member.state.leader) == (9, "d")

@@ -1,5 +1,6 @@
-"""Runs the scripts in scenarios/. With SHOAL_REWRITE_SCENARIOS set, each is written anew with the trace that it leaves
-now: read the difference before you keep it.
+"""Runs the scripts in scenarios/.
+
+If SHOAL_REWRITE_SCENARIOS is set, each file is rewritten with its current trace. Review the diff before committing it.
 """
 
 import os
@@ -13,7 +14,7 @@ SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
 
 
 def replay(text: str) -> str:
-    """The scenario with its trace filled in anew; comments and blank lines stay."""
+    """Return the scenario with its trace regenerated, keeping comments and blank lines."""
     script, lines = Script(), []
     for line in text.splitlines():
         if line.startswith("> "):

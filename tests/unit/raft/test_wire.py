@@ -1,4 +1,4 @@
-"""Frames between members of different versions."""
+"""Tests Raft frame encoding, including compatibility between versions."""
 
 import msgspec
 import pytest

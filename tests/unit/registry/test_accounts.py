@@ -1,4 +1,4 @@
-"""Accounts of an htpasswd file, and where a registry listens."""
+"""Tests the registry's htpasswd authentication and listen addresses."""
 
 import asyncio
 import os
@@ -18,7 +18,7 @@ from tests.harness.wait import eventually
 from worker.registry import accounts, server
 from worker.registry.accounts import RegistryAuthenticator, crypt
 
-BCRYPT_SALT = "$2y$05$abcdefghijklmnopqrstuu"  # bcrypt of little work
+BCRYPT_SALT = "$2y$05$abcdefghijklmnopqrstuu"  # bcrypt salt with a low cost factor
 
 
 def test_password_is_hashed_with_the_stored_hashs_algorithm() -> None:
@@ -30,7 +30,7 @@ def test_password_is_hashed_with_the_stored_hashs_algorithm() -> None:
 
 
 def test_unknown_user_is_checked_against_a_valid_dummy_hash() -> None:
-    """Or names could be found out by time."""
+    """Otherwise response times would reveal which user names exist."""
     assert crypt("anything", accounts._UNKNOWN_USER_HASH) not in ("*", accounts._UNKNOWN_USER_HASH)
 
 

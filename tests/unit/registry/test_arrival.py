@@ -1,4 +1,4 @@
-"""A blob that is sent to a client while it comes in: at once what is there, at the end only what is right."""
+"""Tests streaming a blob to a client while it downloads. The last chunk is withheld until the blob is verified."""
 
 import asyncio
 from contextlib import aclosing
@@ -16,7 +16,7 @@ DIGEST = digest_of(DATA)
 
 
 class FakeDownload:
-    """A blob of which the test says how far it has come."""
+    """A blob download whose progress the test controls."""
 
     def __init__(self, folder: Path) -> None:
         self.path = folder / "blob"

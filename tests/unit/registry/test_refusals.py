@@ -1,4 +1,4 @@
-"""What the registry answers to errors: the specification's JSON, or, when an answer has begun, its end."""
+"""Tests registry error responses: the JSON of the distribution spec, or an abort if the response has started."""
 
 from collections.abc import AsyncIterator
 from typing import Any

@@ -1,4 +1,4 @@
-"""Uploads to the registry, at their edges."""
+"""Tests edge cases of registry uploads."""
 
 import asyncio
 import threading

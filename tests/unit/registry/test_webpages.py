@@ -1,4 +1,4 @@
-"""The registry on loopback is for this machine's users, not for the web pages that they look at."""
+"""Tests that the loopback registry serves local clients and rejects requests made by web pages."""
 
 from collections.abc import AsyncIterator
 from typing import Any
@@ -30,7 +30,7 @@ async def client() -> AsyncIterator[TestClient[Any, Any]]:
         {"Host": "[::1]:5000"},
         {"Host": "registry.localhost:5000"},
         {"Host": "localhost:5000", "Origin": "http://localhost:5000", "Sec-Fetch-Site": "same-origin"},
-        {"Sec-Fetch-Site": "none"},  # somebody typed the address
+        {"Sec-Fetch-Site": "none"},  # the user typed the URL
     ],
 )
 async def test_local_clients_are_served(client: TestClient[Any, Any], headers: dict[str, str]) -> None:

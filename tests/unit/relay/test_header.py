@@ -1,4 +1,4 @@
-"""Headers of the PROXY protocol, byte for byte as the specification's examples have them."""
+"""Checks PROXY protocol headers byte for byte against the specification."""
 
 from worker.relay.listeners import build_proxy_header
 

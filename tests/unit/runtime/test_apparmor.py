@@ -1,4 +1,4 @@
-"""AppArmor profiles: which the kernel knows, and what is refused; loading one is for a machine that has AppArmor (tests/vms)."""
+"""Tests AppArmor profile selection and validation. Loading into a real kernel is covered in tests/vms."""
 
 from pathlib import Path
 
@@ -12,7 +12,7 @@ from worker.runtime import apparmor
 
 @pytest.fixture
 def kernel(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
-    """A kernel with AppArmor."""
+    """Fake a kernel with AppArmor and return its profile list file."""
     profiles = tmp_path / "profiles"
     profiles.write_text("/usr/sbin/foo (bar) (complain)\ndocker-default (enforce)\n")
     monkeypatch.setattr(apparmor, "_PROFILES_FILE", profiles)

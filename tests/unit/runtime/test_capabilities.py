@@ -1,4 +1,4 @@
-"""Docker's rules for capabilities."""
+"""Tests that capabilities are resolved by Docker's rules."""
 
 import pytest
 

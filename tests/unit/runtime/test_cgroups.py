@@ -1,4 +1,4 @@
-"""Control groups' paths and counters, on made-up hierarchies of both versions."""
+"""Tests cgroup paths and statistics on fake v1 and v2 hierarchies."""
 
 from pathlib import Path
 
@@ -120,7 +120,7 @@ def test_remove_deletes_child_cgroups_first(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("version", ["v1", "v2"])
 def test_freezing(version: str, request: pytest.FixtureRequest) -> None:
-    """The kernel says by another file, or another word, when all stand still."""
+    """The kernel signals a completed freeze through a different file (v2) or state (v1)."""
     group: Cgroup = request.getfixturevalue(version)
     assert not group.is_fully_frozen()
     group.freeze()

@@ -1,4 +1,4 @@
-"""The CRI log format: joining parts, torn records, finding the tail."""
+"""Tests the CRI log format: partial lines, torn records and tailing."""
 
 import os
 from datetime import UTC, datetime

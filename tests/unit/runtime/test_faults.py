@@ -1,4 +1,4 @@
-"""What runtimes complain about, in Docker's words and exit codes."""
+"""Tests translating OCI runtime errors to Docker's messages and exit codes."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Reading logs from a moment on, and many readers at once."""
+"""Tests seeking in logs by timestamp, and fairness among concurrent readers."""
 
 import asyncio
 import os
@@ -13,7 +13,7 @@ from worker.runtime.inotify import Inotify
 from worker.runtime.logs import ContainerLog, LogReadScheduler
 
 START_TIME = datetime(2026, 1, 31, 12, tzinfo=UTC)
-LINE_COUNT = 4000  # one a second, 100 bytes each
+LINE_COUNT = 4000  # one per second, 100 bytes each
 
 
 def record(second: int) -> bytes:
@@ -27,7 +27,7 @@ def nanos(second: int) -> int:
 
 @pytest.fixture
 def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A log of two files, long in comparison with what is read at once."""
+    """Return a log of two files that are large relative to the read size."""
     for module, name, size in ((cri, "MAX_LINE", 5000), (cri, "_NEAR", 3000), (logs, "_CHUNK", 40_000)):
         monkeypatch.setattr(module, name, size)
     made = tmp_path / "ctr.log"
@@ -54,7 +54,7 @@ async def test_since_returns_lines_from_the_timestamp_onward(path: Path, second:
 
 
 async def test_concurrent_readers_do_not_starve_the_event_loop(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """In one round of the event loop at most one of them reads."""
+    """Each iteration of the event loop performs at most one read."""
     read, reads, most = logs._OpenLogFiles.read, [0], [0]
 
     def counting_read(files: logs._OpenLogFiles, size: int) -> bytes:

@@ -1,4 +1,4 @@
-"""The copy of crun in memory, with other programs in its place."""
+"""Tests the sealed in-memory copy of crun, using shell scripts as stand-ins."""
 
 import asyncio
 import os
@@ -20,7 +20,7 @@ def _without_selinux(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def _install(program: Path, version: str, first: str = "") -> None:
-    """As a package's upgrade does: a new file takes the place of the old one."""
+    """Install a fake runtime by renaming a new file over the old one, as a package upgrade does."""
     new = program.with_name("new")
     new.write_text(_FAKE_CRUN_SCRIPT.format(first=first, version=version))
     new.chmod(0o755)

@@ -1,4 +1,4 @@
-"""Seccomp profiles: conditions, the default list, hostile input."""
+"""Tests seccomp profiles: conditional rules, the default allowlist and invalid input."""
 
 import json
 from typing import Any
@@ -17,7 +17,7 @@ def resolved(*capabilities: str, wanted: Any = None, kernel: str = "6.1.0", mach
 
 
 def allowed_syscalls(oci: dict[str, Any]) -> set[str]:
-    """Calls that are allowed whatever their arguments are."""
+    """Return the system calls that are allowed regardless of their arguments."""
     rules = (rule for rule in oci["syscalls"] if rule["action"] == "SCMP_ACT_ALLOW" and "args" not in rule)
     return {name for rule in rules for name in rule["names"]}
 
@@ -81,7 +81,7 @@ def test_default_allowlist_has_no_duplicates() -> None:
 
 
 def test_af_alg_and_af_vsock_sockets_are_denied() -> None:
-    """AF_ALG is 38, AF_VSOCK 40."""
+    """AF_ALG is 38 and AF_VSOCK is 40."""
     compare = {"SCMP_CMP_LT": int.__lt__, "SCMP_CMP_EQ": int.__eq__, "SCMP_CMP_GT": int.__gt__}
     rules = [rule["args"][0] for rule in resolved()["syscalls"] if rule["names"] == ["socket"]]
     refused = [n for n in range(60) if not any(compare[rule["op"]](n, rule["value"]) for rule in rules)]

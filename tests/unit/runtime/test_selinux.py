@@ -1,4 +1,4 @@
-"""Labels as a machine's policy has them; a kernel that minds them is in a virtual machine (tests/vms)."""
+"""Tests choosing and applying SELinux labels. A kernel with a real policy is covered in tests/vms."""
 
 import os
 from collections.abc import Iterator
@@ -54,7 +54,7 @@ def test_policy_without_container_contexts_is_an_error(policy: Path) -> None:
 
 
 def test_relabel_is_recursive(tmp_path: Path) -> None:
-    """The kernel takes the attribute whether or not it has a policy; links are not followed."""
+    """The kernel accepts the xattr even without a policy. Symlinks are not followed."""
     outside = tmp_path / "outside"
     outside.touch()
     inside = tmp_path / "shared/deep"

@@ -1,4 +1,4 @@
-"""The queue between a container and a slow client."""
+"""Tests the queue that buffers a container's output for a slow client."""
 
 import asyncio
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Logs whose next file cannot be held back: the monitor takes them as they are. The rest is in tests/integration/test_logs.py."""
+"""Tests the fallback when the next log file cannot be prepared. See also tests/integration/test_logs.py."""
 
 import errno
 import os

@@ -1,4 +1,4 @@
-"""System calls that Python has no name for."""
+"""Tests wrappers for system calls that Python does not expose."""
 
 import os
 import threading
@@ -8,7 +8,7 @@ from worker.runtime.syscalls import makedirs_beneath, open_in_root
 
 
 def test_dotdot_path_resolves_during_concurrent_renames(tmp_path: Path) -> None:
-    """The kernel judges no ".." meanwhile, and says that one may ask again."""
+    """During a concurrent rename, the kernel cannot validate ".." and returns EAGAIN, so the call must be retried."""
     (tmp_path / "a").mkdir()
     (tmp_path / "one").touch()
     ended = threading.Event()

@@ -1,4 +1,4 @@
-"""Looking users up in a container's own files, and not in the host's."""
+"""Tests looking up users in the container's passwd and group files, never the host's."""
 
 from pathlib import Path
 

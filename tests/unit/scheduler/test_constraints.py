@@ -1,4 +1,4 @@
-"""Placement constraints: what parses, and which nodes they admit."""
+"""Tests parsing placement constraints and matching them against nodes."""
 
 import pytest
 

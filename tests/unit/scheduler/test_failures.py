@@ -1,4 +1,4 @@
-"""Failures: counted by service and node, for a while, and as long as their records exist."""
+"""Tests the count of recent task failures per service and node."""
 
 from datetime import UTC, datetime
 

@@ -1,4 +1,4 @@
-"""What Docker's services do not have: nodes of an earlier release would leave it out, so they get no tasks that need it."""
+"""Tests that tasks using Shoal's spec extensions are not scheduled on older nodes, which would ignore them."""
 
 from typing import Any
 
@@ -30,7 +30,7 @@ PlacementPreference Spread | SpreadOver SpreadDescriptor | Platform Architecture
 ServiceMode Replicated Global ReplicatedJob GlobalJob | Replicated Replicas | ReplicatedJob MaxConcurrent TotalCompletions | UpdateConfig
 Parallelism Delay FailureAction Monitor MaxFailureRatio Order | EndpointSpec Mode Ports | PortConfig Name Protocol TargetPort
 PublishedPort PublishMode
-"""  # fields of what services are made of, as the Engine API describes them
+"""  # the Engine API's fields for each type in a service spec
 
 
 def load(*, fields: list[str]) -> NodeLoad:
@@ -38,7 +38,7 @@ def load(*, fields: list[str]) -> NodeLoad:
 
 
 def rejection_reason(node: NodeLoad, ports: tuple[PortConfig, ...] = (), **fields: Any) -> str:
-    """Why the node does not fit; "" where it does."""
+    """Return the reason that the node is unsuitable, or "" if it is suitable."""
     spec = TaskSpec(container_spec=ContainerSpec(image="x", **fields))
     verdicts = FilterPipeline(task_filters(Task(id="t", endpoint_ports=ports), spec), ())
     return "" if verdicts.fits(node) else verdicts.reason
@@ -70,7 +70,7 @@ def test_spec_without_extensions_encodes_no_extra_fields(plain: ContainerSpec | 
 
 
 def test_every_service_field_is_dockers_or_a_declared_extension() -> None:
-    """What Docker's clients send back has no field of ours, and all of Docker's."""
+    """Docker clients send back all of Docker's fields and none of Shoal's, so each field must be classified."""
     own = {
         kind.__name__: {field.encode_name for field in fields(kind) if field.name in EXTENSION_FIELDS[kind]}
         for kind in EXTENSION_FIELDS

@@ -1,4 +1,4 @@
-"""The tree of nodes: whatever the cluster looks like, each task goes where a look at all nodes would send it."""
+"""Checks that the placement tree picks the same node as an exhaustive search, for any cluster."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -31,7 +31,7 @@ def web_task_count(nodes: list[NodeLoad]) -> int:
 
 
 def check_best(nodes: list[NodeLoad], keys: list[str], fits: NodePredicate, chosen: NodeLoad) -> None:
-    """On every level the branch has the fewest tasks of those with room, and in its leaf no node is better."""
+    """Assert that `chosen` is in the least loaded eligible branch at each level, and is the best node in its leaf."""
     for depth in range(1, len(keys) + 1):
         branches: dict[tuple[str, ...], list[NodeLoad]] = {}
         for load in nodes:

@@ -1,4 +1,4 @@
-"""What users read where no node takes a task."""
+"""Tests the messages that explain why no node is suitable for a task."""
 
 import pytest
 from msgspec.structs import replace
@@ -58,7 +58,7 @@ def test_each_filter_explains_itself(reserved: Reservation | None, placement: Pl
 
 
 def test_node_at_the_per_network_task_limit_is_unsuitable(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The kernel has no more room there, however many tasks the node may hold."""
+    """The per-network limit comes from the kernel, so it applies even if the node has capacity for more tasks."""
     monkeypatch.setattr("manager.scheduler.filters.MAX_NETWORK_TASKS", 2)
     place = NetworkAttachment(network_id="n", addresses=["10.0.0.2/24"])
     there = [Task(id=str(number), networks_attachments=(place,)) for number in range(3)]
@@ -72,7 +72,7 @@ def test_node_at_the_per_network_task_limit_is_unsuitable(monkeypatch: pytest.Mo
         verdicts.reason
         == "no suitable node (1 node with 2 tasks on one of its networks, the most that a node can have)"
     )
-    for other in (replace(place, network_id="m"), replace(place, addresses=[])):  # as of the network "host"
+    for other in (replace(place, network_id="m"), replace(place, addresses=[])):  # no address, as on the host network
         assert FilterPipeline(task_filters(Task(id="o", networks_attachments=(other,)), spec), ()).fits(node)
 
 

@@ -1,4 +1,4 @@
-"""Versions of a service's task template: when they change, when an old one returns, which spec a task runs."""
+"""Tests task template versions: when they change, when one is reused, and which template a task runs."""
 
 from msgspec.structs import replace
 

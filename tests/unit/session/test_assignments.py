@@ -1,4 +1,4 @@
-"""The set of assignments: in step with the stream, on disk without secrets, with the digest that both sides compute."""
+"""Tests the worker's assignment set: sequencing, persistence without secrets, and the digest shared with managers."""
 
 from pathlib import Path
 

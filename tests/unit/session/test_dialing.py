@@ -1,4 +1,4 @@
-"""A manager is found wherever one answers, and none that hangs is waited for."""
+"""Tests that the dialer finds a responsive manager without waiting for unresponsive ones."""
 
 import asyncio
 import time
@@ -25,7 +25,7 @@ class FakeLink:
 
 
 class FakeManagers:
-    """`behaviour[address]`: seconds until a Welcome, or the error that comes at once."""
+    """Fake managers. `behaviour[address]` is the seconds until the Welcome, or an error to raise immediately."""
 
     def __init__(self, **behaviour: float | Exception) -> None:
         self.behaviour = {LOCAL_MANAGER: Unavailable("no manager here"), **{f"{k}:1": v for k, v in behaviour.items()}}

@@ -1,4 +1,4 @@
-"""Draining at the worker: a stop waits for the manager's word, but not for ever."""
+"""Tests connection draining on the worker: a stop waits for the manager's confirmation, up to a timeout."""
 
 import asyncio
 
@@ -19,7 +19,7 @@ class FakeManager:
 
 
 async def already_synced() -> None:
-    """This node has programmed what it was told, and told what it knows."""
+    """Stand in for a node that has applied all updates and sent all statuses."""
 
 
 async def settle() -> None:

@@ -1,4 +1,4 @@
-"""The executor: results as events, insistence on stops and removals, a bound on what starts at once."""
+"""Tests the executor: result events, retries of stop and remove, and the limit on concurrent starts."""
 
 import asyncio
 import os
@@ -28,7 +28,7 @@ async def execute_actions(host: FakeHost, *actions: TaskAction) -> list[ActionRe
 
 
 async def drain_immediately() -> None:
-    """No connections are led anywhere."""
+    """Finish draining immediately."""
 
 
 def prepare(id: str) -> TaskAction:

@@ -1,4 +1,4 @@
-"""Secrets and configs as files: where they go, whose they are, what their templates become."""
+"""Tests secret and config files: paths, ownership, templates and in-place updates."""
 
 import asyncio
 import os
@@ -91,7 +91,7 @@ def test_missing_secret_or_invalid_template_is_rejected(assignments: Assignments
 
 
 async def test_mounted_files_are_updated_in_place(tmp_path: Path) -> None:
-    """Whoever reads one has the old content or the new one. Until the task was told of it, it has to be."""
+    """A reader sees the old content or the new, never a mix. The change stays pending until the task is signaled."""
     mine = task(secrets=[SECRET_REF])
     made, place = TaskFiles(tmp_path), tmp_path / mine.id / "0"
     place.parent.mkdir()

@@ -1,4 +1,4 @@
-"""Volumes with a home in the cluster, as tasks of one node meet them."""
+"""Tests how a node's tasks are gated by the placement of their volumes."""
 
 import asyncio
 from collections.abc import Sequence
@@ -25,7 +25,7 @@ from worker.session.naming import TASK_NAME_LABEL
 
 
 class FakeReplicator:
-    """What worker/copies would do."""
+    """A fake of the replication service in worker/copies."""
 
     def __init__(self) -> None:
         self.changed = asyncio.Event()

@@ -1,4 +1,4 @@
-"""Assignments on disk: each message once, whole after any crash and any full disk, and never much larger than the set."""
+"""Tests the assignment journal: appending, recovery from crashes and failed writes, and compaction."""
 
 from pathlib import Path
 

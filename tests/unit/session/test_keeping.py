@@ -1,4 +1,4 @@
-"""What a task leaves to the next one of its slot on a node."""
+"""Tests which anonymous volumes and container files a task inherits from its predecessor on a node."""
 
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
@@ -48,7 +48,7 @@ class FakeContainers:
 
 
 class FakeNode:
-    """Whose tasks have an anonymous volume at /data."""
+    """A fake node whose tasks mount an anonymous volume at /data."""
 
     def __init__(self) -> None:
         self.containers, self.volumes = FakeContainers(), FakeVolumes()
@@ -71,7 +71,7 @@ class FakeNode:
         return found
 
     def run(self, id: str, level: int = 1, **labels: str) -> tuple[str, str]:
-        """Start a task. Returns its volume, and the task whose own files it goes on with."""
+        """Start a task. Return its volume name and the ID of the task whose writable layer it inherits, or ""."""
         heritage = self.heritage(id, level, **labels)
         assert heritage is not None
         self.now += timedelta(seconds=1)

@@ -1,4 +1,4 @@
-"""What a task's error says of the container's end."""
+"""Tests the log or health check excerpt that is included in a failed task's error."""
 
 from datetime import UTC, datetime
 

@@ -1,4 +1,4 @@
-"""Volumes that the cluster wants gone, on one node."""
+"""Tests how a node carries out cluster-wide volume removal requests."""
 
 import asyncio
 from datetime import UTC, datetime
@@ -18,7 +18,7 @@ STACK_LABELS = {"com.docker.stack.namespace": "shop"}
 
 
 class FakeVolumes:
-    """Volumes in memory; `used` cannot be removed."""
+    """An in-memory volume store. Volumes named in `used` cannot be removed."""
 
     def __init__(self, *volumes: VolumeInfo) -> None:
         self.volumes = {volume.name: volume for volume in volumes}
@@ -51,7 +51,7 @@ def test_node_reports_its_volumes_and_their_stacks() -> None:
     for _ in range(2):
         assert made.stack_names() == ["blog", "shop"]
         assert made.volume_names() == ["shop_a", "shop_b", "x", "y"]
-        listed.clear()  # who gets the same list again does not read it
+        listed.clear()  # the result is cached by list identity
 
 
 def test_oversized_volume_list_is_not_reported() -> None:

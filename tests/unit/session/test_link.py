@@ -1,4 +1,4 @@
-"""How long a worker waits for its manager's host, on a real connection."""
+"""Tests the TCP user timeout on a worker's connection to its manager, using real sockets."""
 
 import socket
 

@@ -1,4 +1,4 @@
-"""What a node makes of the answers of programs that are to say a number. They are real ones, on the loopback interface."""
+"""Tests scraping autoscaling metrics from a real HTTP server on the loopback interface."""
 
 import asyncio
 import socket
@@ -40,7 +40,7 @@ HANDLERS = {
 
 
 class FakeNetworks:
-    """Of one container, which reaches this process."""
+    """Fake networking for one container, in which the name "queue" resolves to this process."""
 
     def address(self, name: str, networks: list[str]) -> str:
         return "127.0.0.1" if (name, networks) == ("queue", ["work"]) else ""

@@ -1,4 +1,4 @@
-"""Statuses go in batches, the latest of each task; those that a task only passes wait for the next one."""
+"""Tests status batching: only each task's latest status is sent, and transient states are briefly delayed."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""When the registry is asked for a task's image."""
+"""Tests when a task's image is pulled."""
 
 import asyncio
 from types import SimpleNamespace
@@ -17,7 +17,7 @@ DIGEST = f"app@sha256:{'0' * 64}"
 
 
 def pulled_images(image: str, policy: str, *here: str, confined: bool = False) -> list[str]:
-    """The images that are pulled on a node that has those that are `here`."""
+    """Return the images that are pulled for a task on a node that already has the images in `here`."""
     pulled: list[str] = []
 
     def find(name: str) -> None:

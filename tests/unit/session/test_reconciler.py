@@ -1,4 +1,4 @@
-"""The life of tasks, event by event, and properties that hold for every order of events."""
+"""Tests the task lifecycle event by event, and properties that must hold for any order of events."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -22,7 +22,7 @@ S = TaskState
 
 
 class ReconcilerHarness:
-    """A reconciler and the actions it asked for; `run` lets the next one succeed."""
+    """A reconciler and its pending actions. `run` completes a task's next action."""
 
     def __init__(self, found: dict[str, ObservedContainer] | None = None) -> None:
         self.reconciler = Reconciler(found or {})
@@ -71,7 +71,7 @@ def test_a_task_is_prepared_started_and_runs() -> None:
 
 
 def test_task_stopped_by_its_node_is_reported_as_shutdown() -> None:
-    """Its successor then comes whatever the restart policy says."""
+    """The task is then replaced regardless of its restart policy."""
     for exit_code in (0, 143):
         world = ReconcilerHarness()
         world.up()
@@ -184,7 +184,7 @@ def test_an_unhealthy_container_is_stopped_and_its_task_fails(before: str) -> No
 
 @pytest.mark.parametrize("before", ["starting", "healthy"])
 def test_unhealthy_container_keeps_running_with_on_unhealthy_continue(before: str) -> None:
-    """Its task says so, hears of its recovery, and ends as the program does."""
+    """The task reports the failing check, clears it on recovery, and ends according to the exit code."""
     world = ReconcilerHarness()
     world.up(task(on_unhealthy=CONTINUE), health=before)
     world.see("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="unhealthy", last_words="no curl"))
@@ -307,7 +307,7 @@ def test_orphaned_task_is_stopped() -> None:
 
 @pytest.mark.parametrize("kind", ["networks", "secrets", "configs", "accounts"])
 def test_task_is_reevaluated_when_a_dependency_arrives(kind: str) -> None:
-    """As messages are merged: all else is the very object that it was."""
+    """The other fields keep their object identity, as they do when an incremental message is merged."""
     reconciler = Reconciler({})
     needy = {
         "networks": task(networks=("x",)),
@@ -337,7 +337,7 @@ def test_status_records_when_the_task_started_running() -> None:
     assert build_status(known, S.FAILED, "failed", later).up_since is None
     known.status = build_status(known, S.RUNNING, "started", NOW)
     assert build_status(known, S.FAILED, "failed", later).up_since == NOW
-    known.status = TaskStatus(state=S.RUNNING, timestamp=NOW)  # told by a daemon that did not say it
+    known.status = TaskStatus(state=S.RUNNING, timestamp=NOW)  # reported by a daemon that did not set up_since
     assert build_status(known, S.FAILED, "failed", later).up_since == NOW
 
 
@@ -363,7 +363,7 @@ EVENTS = st.lists(
 
 
 class Simulation:
-    """Containers that obey, or not, and a reconciler that must keep its promises whatever happens."""
+    """Drives a reconciler with actions that may fail, and checks its invariants after every event."""
 
     def __init__(self) -> None:
         self.reconciler = Reconciler({})
@@ -486,7 +486,7 @@ def test_running_task_with_on_change_gets_its_files_updated() -> None:
 
 
 def test_terminated_task_releases_its_networks() -> None:
-    """Its service may be on others by then, and new networks may have the subnet."""
+    """The service may have moved to other networks, and a new network may need the subnet."""
     world = ReconcilerHarness()
     given = {"networks": {"n": network("n")}}
     world.assign(task(networks=("n",)), **given)

@@ -1,4 +1,4 @@
-"""What is programmed of the cluster's networks, in which order, and what a failure holds up."""
+"""Tests programming cluster networks on a node: ordering, retries and failure isolation."""
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
@@ -25,7 +25,10 @@ def assignments(*networks: str) -> Assignments:
 
 
 class FakeClusterNetworks:
-    """A ClusterNetworks that programs when `open` says so. `broken`: networks that cannot come. `room`: for how many there is."""
+    """Fake cluster networking whose `program` blocks until `open` is set.
+
+    Networks in `broken` fail to be created, and at most `room` networks can exist.
+    """
 
     preserves_client_ip = True
     conflicting_ports = local_subnets = ()
@@ -148,7 +151,7 @@ async def test_cancellation_concurrent_with_a_wakeup_stops_the_loop() -> None:
     followed = ServiceNetworks(networks, set)
     followed.update(assignments("n1"))
     running = asyncio.ensure_future(followed.run())
-    await followed.wait_programmed()  # what failed waits to be tried again
+    await followed.wait_programmed()  # the failed network now awaits a retry
     followed.request_resync()
     running.cancel()
     await asyncio.wait([running], timeout=1)

@@ -1,4 +1,4 @@
-"""Templates of services: the fields and functions that Swarm has, and a refusal for all else."""
+"""Tests that service templates support Swarm's fields and functions and reject everything else."""
 
 import msgspec
 import pytest

@@ -1,4 +1,4 @@
-"""A task's spec in the engine's words, field by field."""
+"""Tests translating a task spec to the engine's container configuration."""
 
 import base64
 

@@ -1,4 +1,4 @@
-"""Large pieces, without keeping anything back for long, and a connection that is as it was afterwards."""
+"""Tests reading a response body in large chunks, with bounded delay and the socket options restored afterward."""
 
 import asyncio
 import socket
@@ -17,7 +17,7 @@ SIZE = 4 * CHUNK_SIZE
 
 @asynccontextmanager
 async def pending_response() -> AsyncIterator[tuple[aiohttp.ClientResponse, asyncio.StreamWriter]]:
-    """An answer of SIZE bytes, none of which is sent yet, and where to write them."""
+    """Yield a response of SIZE bytes whose body is not yet sent, and the server's writer for it."""
     accepted = asyncio.Queue[asyncio.StreamWriter]()
 
     async def send_headers(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

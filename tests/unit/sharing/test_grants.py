@@ -1,4 +1,4 @@
-"""A grant is good for one asker, one blob and one holder, for a while."""
+"""Tests that a grant is valid for one requester, one blob and one holder, for a limited time."""
 
 from common import grants
 

@@ -1,4 +1,4 @@
-"""From whom a node is to get a blob: one chain per blob, that heals whoever dies."""
+"""Tests choosing a node's source for a blob. Downloaders form one chain per blob, which survives any node failure."""
 
 import random
 from collections.abc import Iterator
@@ -15,7 +15,7 @@ UPSTREAM, NO_SOURCE = SourceChoice(upstream=True), SourceChoice()
 
 
 class IndexHarness:
-    """An index, and which nodes are dead."""
+    """An index with a fake clock and a set of dead nodes."""
 
     def __init__(self) -> None:
         self.dead: set[str] = set()
@@ -29,7 +29,7 @@ class IndexHarness:
 
 
 def validate(index: BlobIndex) -> None:
-    """What holds after every step."""
+    """Assert the invariants that must hold after every step."""
     for blob in index._blobs.values():
         chain = list(_chain(blob.last))
         assert {receiver.node: receiver for receiver in chain} == blob.receivers
@@ -41,7 +41,7 @@ def validate(index: BlobIndex) -> None:
         assert blob.children == {parent: children.count(parent) for parent in children}
         assert not blob.holders.keys() & blob.receivers.keys()
         assert len(blob.holders) <= MAX_HOLDERS_PER_BLOB
-        TopologicalSorter({receiver.node: [receiver.parent] for receiver in chain}).prepare()  # no circle
+        TopologicalSorter({receiver.node: [receiver.parent] for receiver in chain}).prepare()  # raises on a cycle
 
 
 def _chain(receiver: object) -> Iterator[object]:
@@ -205,7 +205,7 @@ def test_holder_count_is_capped_and_dead_holders_are_evicted_first() -> None:
 @settings(max_examples=300, deadline=None)
 @given(st.integers(0, 1 << 32), st.integers(2, 12))
 def test_survivors_get_the_blob_with_at_most_one_extra_fetch_per_failure(seed: int, count: int) -> None:
-    """Nodes come, follow their parents byte by byte, die in the middle, and end with all of it. Leaders change meanwhile."""
+    """Nodes join, copy from their parents byte by byte, and either die or finish, while the leader changes."""
     chance, world, size = random.Random(seed), IndexHarness(), 10
     nodes = [str(number) for number in range(count)]
     parents: dict[str, str] = {}
@@ -248,7 +248,7 @@ def test_survivors_get_the_blob_with_at_most_one_extra_fetch_per_failure(seed: i
 
 
 def test_stale_holder_is_not_sent_to_its_own_descendants() -> None:
-    """All remove an image and pull it again at once, before the leader has heard of the removal."""
+    """The nodes remove an image and immediately pull it again, before the leader learns of the removal."""
     world = IndexHarness()
     world.index.add_holder("old", A, public=True)
     assert world.ask("first") == SourceChoice(node="old")

@@ -1,4 +1,4 @@
-"""The shared cache's managers while their leader changes: no node is sent to the upstream for what others have."""
+"""Tests that a leader change does not send nodes to the upstream registry for blobs that peers have."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -21,7 +21,7 @@ SOURCE_REQUEST = BlobSourceRequest(id="question", digest=DIGEST)
 
 
 class FakePeerManagers(NoManagers):
-    """`leads`: as `leader` tells it. Nobody else answers."""
+    """Unreachable peer managers. `leader` returns the value of `leads`."""
 
     leads: str | None = ""
 
@@ -30,7 +30,7 @@ class FakePeerManagers(NoManagers):
 
 
 class SharingHarness:
-    """One manager of two nodes."""
+    """Simulates one manager in a cluster of two nodes."""
 
     def __init__(self, others: FakePeerManagers) -> None:
         self.now, self.recounts = 100.0, 0
@@ -41,7 +41,7 @@ class SharingHarness:
         self.recounts += 1
 
     async def ask(self) -> asyncio.Future[str]:
-        """A question that is under way: from which node, or "upstream"."""
+        """Start a request and return its future, which resolves to the source node's ID or "upstream"."""
 
         async def resolve_source() -> str:
             found = await self.sharing.find_source("asker", SOURCE_REQUEST)

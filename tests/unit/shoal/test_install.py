@@ -1,4 +1,4 @@
-"""`shoald setup` on machines that lack this and that: what it tells, does and takes away."""
+"""Tests what `shoald setup` prints, installs and removes on hosts with missing dependencies."""
 
 import errno
 import subprocess
@@ -16,7 +16,7 @@ PACKAGES = Path(__file__).parents[3] / "packaging/apt.txt"
 
 
 class FakeMachine:
-    """`programs` on its PATH write down how they are called; systemd is there. Nobody has raised its kernel's limits."""
+    """A fake host with systemd and low kernel limits. The stub commands in `programs` log their invocations."""
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.programs = folder / "bin"
@@ -89,7 +89,7 @@ def test_kernel_limits_are_raised_but_never_lowered(machine: FakeMachine, capsys
     machine.has("conmon", "crun", "git")
     watchers, neighbours, *others = kernel_limits.KERNEL_LIMITS
     neighbours.path.write_text("1000000\n")
-    others[0].path.unlink()  # as IPv6's where the kernel has none
+    others[0].path.unlink()  # like an IPv6 sysctl on a kernel without IPv6
     assert command.main([]) == 0
     assert f"  sysctl {watchers.name}=8192\n" in capsys.readouterr().out
     assert watchers.current_value == 128
@@ -100,7 +100,7 @@ def test_kernel_limits_are_raised_but_never_lowered(machine: FakeMachine, capsys
     assert neighbours.name not in text
     assert others[0].name not in text
 
-    watchers.path.write_text("128\n")  # by another program
+    watchers.path.write_text("128\n")  # lowered by another process
     assert next(step.text for step in steps.plan_install()) == f"sysctl {watchers.name}=8192"
     assert command.main(["--yes"]) == 0
     assert (watchers.current_value, steps.SYSCTL_FILE.read_text()) == (8192, text)

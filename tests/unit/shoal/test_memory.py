@@ -1,4 +1,4 @@
-"""What a burst needed of a daemon's memory goes back to the machine."""
+"""Tests that the daemon returns freed memory to the operating system."""
 
 import subprocess
 import sys

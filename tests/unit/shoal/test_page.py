@@ -1,4 +1,4 @@
-"""What packages carry of the dashboard's page: hatchling, whose hook this is, is in build environments only."""
+"""Tests the build hook that packages the dashboard. Hatchling is stubbed, since only build environments have it."""
 
 import importlib.util
 import sys
@@ -14,7 +14,7 @@ BUILD = "#!/bin/sh\nmkdir -p dashboard/dist && echo new >dashboard/dist/index.ht
 
 @pytest.fixture
 def tree(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A checkout whose page is built in a moment, on a machine with npm."""
+    """Return a fake checkout with a stub npm and an instant dashboard build."""
     (tmp_path / "packaging").mkdir()
     for file, text in ((tmp_path / "packaging/dashboard", BUILD), (tmp_path / "bin/npm", "#!/bin/sh\n")):
         file.parent.mkdir(exist_ok=True)
@@ -28,7 +28,7 @@ def tree(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def run_build_hook(
     tree: Path, monkeypatch: pytest.MonkeyPatch, target: str = "wheel", version: str = "standard"
 ) -> Any:
-    """(files by their places in the package, warnings)"""
+    """Run the hook and return (source path -> path in the package, warnings)."""
     name = "hatchling.builders.hooks.plugin.interface"
     monkeypatch.setitem(sys.modules, name, ModuleType(name))
     sys.modules[name].BuildHookInterface = object  # type: ignore[attr-defined]

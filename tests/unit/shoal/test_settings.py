@@ -1,4 +1,4 @@
-"""Settings come from flags, environment and file, and mean the same everywhere."""
+"""Tests loading daemon settings from flags, environment variables and the config file."""
 
 from pathlib import Path
 

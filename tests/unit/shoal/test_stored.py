@@ -1,4 +1,4 @@
-"""The format of the root folder: older data is taken, newer data is left alone."""
+"""Tests the format version of the root directory: older data is adopted and newer data is left untouched."""
 
 import json
 from pathlib import Path

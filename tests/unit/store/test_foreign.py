@@ -1,4 +1,4 @@
-"""Fields of a newer version survive the writes of this one, through the log and through snapshots."""
+"""Tests that fields from a newer version survive this version's writes, in the log and in snapshots."""
 
 from datetime import UTC, datetime
 from typing import Any
@@ -17,7 +17,7 @@ encode, decode = msgspec.msgpack.encode, msgspec.msgpack.decode
 
 
 def entry_from_newer_version(version: int = 0, **changes: Any) -> bytes:
-    """An entry in which a newer manager writes a service with fields at two depths that this version lacks."""
+    """Return a log entry in which a newer manager writes a service with unknown fields at two depths."""
     service = Service(id="s", spec=ServiceSpec(name="web", labels={"a": "b"}))
     entry: Any = decode(encode_transaction([Put(service)], NOW, UnknownFields()))
     kind, id, _, object = entry[1][0]

@@ -1,4 +1,4 @@
-"""When the next in line ends a leadership in etcd, and when it waits for the lease."""
+"""Tests when the standby manager deposes the leader in etcd, and when it waits for the lease to expire."""
 
 import pytest
 
@@ -8,7 +8,7 @@ LEADER = Incumbent("leader:1", b"key", 7, ["third:1"])
 
 
 class StandbyHarness:
-    """The line, the clock and the wires."""
+    """A fake election queue, clock and network."""
 
     def __init__(self) -> None:
         self.leader: Incumbent | None = LEADER
@@ -51,7 +51,7 @@ async def test_isolated_standby_does_not_depose_the_leader() -> None:
     await world.look()
     assert await world.look(after=UNREACHABLE_TIMEOUT, leader=None, third=None) == []
     assert await world.look(leader=True) == []
-    assert await world.look(leader=None, third=True) == []  # it was heard a moment ago
+    assert await world.look(leader=None, third=True) == []  # the leader responded moments ago
 
 
 @pytest.mark.parametrize("answer", [None, False])

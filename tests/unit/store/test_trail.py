@@ -1,4 +1,4 @@
-"""The audit trail beside the state: in order, bounded, and no trouble for managers that do not know it."""
+"""Tests the audit trail: ordering, size limits and compatibility with managers that do not support it."""
 
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
@@ -64,7 +64,7 @@ def test_trail_size_is_bounded(small: None) -> None:
 
 
 def test_one_caller_cannot_evict_the_records_of_others(small: None) -> None:
-    """Records begin with who asked, and his role."""
+    """Each record starts with the caller's name and role."""
 
     def record_by(revision: int, *asker: str) -> AuditEntry:
         return AuditEntry(revision, NOW, msgspec.msgpack.encode([*asker, "x" * 1000]))
@@ -108,7 +108,7 @@ def test_restoring_a_snapshot_keeps_existing_records() -> None:
 
 
 def test_earlier_release_ignores_audit_records() -> None:
-    class Entry(msgspec.Struct, array_like=True):  # as release 0.1 reads them
+    class Entry(msgspec.Struct, array_like=True):  # the format that release 0.1 decodes
         at: datetime
         changes: list[msgspec.Raw]
         move: dict[str, str] | None = None

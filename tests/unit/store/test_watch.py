@@ -1,4 +1,4 @@
-"""Watchers: those that fall behind are cut off, those that nobody holds are gone; a restored snapshot is one event."""
+"""Tests store watchers: backlog limits, garbage collection, and the event for a restored snapshot."""
 
 import gc
 from datetime import UTC, datetime

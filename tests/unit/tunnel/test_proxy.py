@@ -1,4 +1,4 @@
-"""Requests about a container that is not here: what becomes of them, and what is said where nothing can."""
+"""Tests the errors for container requests that cannot be forwarded to the container's node."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -30,7 +30,7 @@ LOCATION_HINT = f"this task's container is web.1.{TASK} on node two"
 
 
 class CannedStream:
-    """What a node answers to any request."""
+    """A fake stream that returns a canned response to any request."""
 
     def __init__(self, answer: bytes) -> None:
         self.pieces = [answer, b""]
@@ -76,7 +76,7 @@ async def proxy_client(place: ContainerLocation, told: bytes = b"") -> AsyncIter
             "GET",
             "web.1/logs",
             f": {LOCATION_HINT}: ask there",
-        ),  # its node is of an earlier release, and has no such port
+        ),  # its node is an older release without a tunnel port
         ("GET", f"{TASK}/json", f": {LOCATION_HINT}: use that name"),
         ("GET", "other/logs", ""),
     ],

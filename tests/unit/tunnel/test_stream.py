@@ -1,4 +1,4 @@
-"""Connections that go on over another node."""
+"""Tests relaying a connection through another node."""
 
 import asyncio
 
@@ -8,7 +8,7 @@ from worker.tunnel.stream import relay_streams
 
 
 class _SilentStream:
-    """It says nothing, and hears all."""
+    """A stream that never produces data and discards everything sent to it."""
 
     async def read(self) -> bytes:
         await asyncio.Event().wait()

@@ -1,4 +1,4 @@
-"""Rates from what nodes have counted."""
+"""Tests computing usage rates from nodes' counters."""
 
 import json
 from unittest.mock import AsyncMock
@@ -44,7 +44,7 @@ def test_counter_reset_after_a_restart_yields_no_negative_rate() -> None:
 
 
 def test_http_response_rates_are_summed_across_nodes() -> None:
-    """A new process of the proxy counts from 0, and what a service had answered before the first look is none of this."""
+    """A new proxy process counts from 0. Responses served before a service's first sample are excluded."""
 
     def sample_at(moment: float, **web: HttpStats) -> UsageSample:
         return UsageSample(moment, UsageCounters(1, 1), {}, web=web)
@@ -61,7 +61,7 @@ def test_http_response_rates_are_summed_across_nodes() -> None:
 
 
 async def test_users_of_stacks_see_their_own_tasks() -> None:
-    """The manager, which knows them, is asked when there are new ones only."""
+    """The manager is queried for ownership only when new tasks or services appear."""
     ask = AsyncMock(return_value=[{"ID": "t1"}])
     of_all = {"a": UsageSample(5.0, UsageCounters(1, 1), {"t1": UsageCounters(1, 1), "others": UsageCounters(1, 1)})}
     caller.set_caller(Caller("alice", "deploy", ("shop",)))

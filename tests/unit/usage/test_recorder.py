@@ -1,4 +1,4 @@
-"""What nodes said of their use, kept for a week. In virtual time."""
+"""Tests, in virtual time, the recorder that keeps a week of usage reports."""
 
 from pathlib import Path
 

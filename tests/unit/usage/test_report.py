@@ -1,4 +1,4 @@
-"""What a node says of its services' use, by what it has counted."""
+"""Tests building a node's per-service usage report from its counters."""
 
 from worker.engine.counted import DiskSpace, UsageCounters, UsageSample
 from worker.session.usage import build_usage_report
@@ -12,7 +12,7 @@ def test_task_usage_is_summed_per_service_and_new_tasks_start_at_zero() -> None:
     )
     tasks = {
         "t1": UsageCounters(10 * SECOND, 7, 11000),
-        "t2": UsageCounters(5 * SECOND, 7, 5000),  # started again
+        "t2": UsageCounters(5 * SECOND, 7, 5000),  # restarted
         "t3": UsageCounters(5 * SECOND, 7, 1000),
         "other": UsageCounters(SECOND, 7),
     }

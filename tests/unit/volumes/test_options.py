@@ -1,4 +1,4 @@
-"""The local driver's options are checked when a volume is created."""
+"""Tests validating the local volume driver's options and passing them to mount(8)."""
 
 from pathlib import Path
 
@@ -54,7 +54,7 @@ def test_options_translate_to_mount_source_and_options(options: dict[str, str], 
 async def test_password_is_not_passed_on_the_mount_command_line(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Only in the table that mount(8) reads."""
+    """The password appears only in the fstab file that mount(8) reads."""
     told, table = tmp_path / "told", tmp_path / "table"
     (tmp_path / "mount").write_text(f'#!/bin/sh\nfor word; do echo "$word"; done >{told}\ncat "$2" >{table}\n')
     (tmp_path / "mount").chmod(0o755)
@@ -66,6 +66,6 @@ async def test_password_is_not_passed_on_the_mount_command_line(
 
 
 async def test_mount_accepts_the_generated_fstab(tmp_path: Path) -> None:
-    """It looks for the file system; where it did not know the table's form it would say so."""
+    """The real mount(8) gets as far as the file system type, which proves that it parsed the file."""
     with pytest.raises(ShoalError, match="unknown filesystem type 'none-such'"):
         await mount_volume({"type": "none-such", "device": "x y", "o": "password=a#b"}, tmp_path)

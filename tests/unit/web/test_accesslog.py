@@ -1,4 +1,4 @@
-"""What HAProxy tells of a request, as a line of the log."""
+"""Tests converting HAProxy's request records to access log lines."""
 
 import json
 from base64 import b64encode
@@ -48,9 +48,9 @@ def test_request_is_attributed_to_its_service_and_task() -> None:
     later = updated_index(SERVICE_INDEX, service("s2", "2"))
     for names, now, service_name, task in (
         ("s1.example.com s1.0 fd00::1", SERVICE_INDEX, "shop_s1", "task1"),
-        ("s1.example.com <NOSRV> -", SERVICE_INDEX, "shop_s1", ""),  # refused, or led elsewhere
+        ("s1.example.com <NOSRV> -", SERVICE_INDEX, "shop_s1", ""),  # rejected or redirected
         ("web <NOSRV> -", SERVICE_INDEX, "", ""),
-        ("s1.example.com s1.0 10.0.0.1", later, "shop_s1", "task1"),  # the last request of a service that is gone
+        ("s1.example.com s1.0 10.0.0.1", later, "shop_s1", "task1"),  # last request to a removed service
         ("s0.example.com s0.0 10.0.0.9", SERVICE_INDEX, "s0", ""),
     ):
         made = json.loads(format_entry(haproxy_record(names), now))

@@ -1,4 +1,4 @@
-"""What HAProxy is told of new addresses while it runs, and which backends they have."""
+"""Tests route updates to a running HAProxy, and the assignment of backends to routes."""
 
 from common.model import WebRoute
 from worker.web.changing import map_update_commands

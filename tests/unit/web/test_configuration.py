@@ -1,4 +1,4 @@
-"""HAProxy's configuration as text, and that nothing that users write becomes more than text in it."""
+"""Tests the generated HAProxy configuration, including that user input cannot inject directives."""
 
 import tempfile
 from pathlib import Path
@@ -111,7 +111,7 @@ _ROUTES = st.builds(
 @settings(max_examples=15, deadline=None)
 @given(st.lists(_ROUTES, min_size=1, max_size=8, unique_by=lambda address: address.at), _TEXT, _TEXT)
 def test_user_input_cannot_inject_directives(addresses: list[WebRoute], account: str, page: str) -> None:
-    """HAProxy takes all of it, and no line begins with a word of theirs."""
+    """HAProxy accepts the configuration, and every line starts with a known keyword."""
     told = WebSettings(accounts={"a1": f"{account}:{page}\n".encode()}, pages={"p1": page.encode()}, thumbprint=account)
     sites = [
         Site(f"site{number}", (ServicePool("s1", address, number % 2 == 1),))

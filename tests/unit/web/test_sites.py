@@ -1,4 +1,4 @@
-"""From what the control plane says of services to what a proxy leads to."""
+"""Tests deriving the proxy's sites and servers from service endpoints."""
 
 from common.model import WebRoute
 from common.wire import Backend, ServiceEndpoint

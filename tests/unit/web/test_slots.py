@@ -1,4 +1,4 @@
-"""Which server of HAProxy's configuration has which task, and what it is told when that changes."""
+"""Tests assigning tasks to HAProxy server slots, and the runtime commands that apply changes."""
 
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,4 +1,4 @@
-"""Each check of a node with what is right and what is wrong, and what becomes of checks that hang or fail."""
+"""Tests each node-level doctor check, and the handling of checks that hang or fail."""
 
 import errno
 import os
@@ -37,7 +37,7 @@ def fake_statvfs(free: int, inodes: int, counted: int = 1000) -> os.statvfs_resu
 
 
 def single_finding(found: Iterable[Finding]) -> tuple[str, str]:
-    """Level and text of the one finding, which has a next step."""
+    """Return the level and text of the only finding, asserting that it suggests a next step."""
     (one,) = found
     assert one.next
     return one.level, one.text
@@ -104,7 +104,7 @@ def test_full_neighbor_table_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_pa
 
 
 async def test_exhausted_inotify_instances_are_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """A daemon that starts says so, and the doctor before that."""
+    """The doctor warns when few instances are left, and the daemon fails to start when none are."""
     monkeypatch.setattr(kernel_limits, "SYSCTL_DIR", tmp_path)
     kernel_limits.INOTIFY_INSTANCES.path.parent.mkdir(parents=True)
     kernel_limits.INOTIFY_INSTANCES.path.write_text("128\n")
@@ -181,7 +181,7 @@ def test_missing_dependency_is_an_error_only_if_required(monkeypatch: pytest.Mon
 
 
 def test_every_check_runs_on_this_host(tmp_path: Path) -> None:
-    """Whatever they find on this machine."""
+    """Any findings are acceptable, since they depend on the host."""
     ward = CheckContext(Settings(root=tmp_path, state=tmp_path), NODE_IDENTITY)
     for check in checks.CHECKS:
         assert all(one.level in (ERROR, WARNING) for one in check(ward)), check
@@ -241,7 +241,7 @@ def test_not_yet_valid_certificate_suggests_clock_skew(reason: str, step: str) -
 
 
 async def test_a_removed_manager_is_not_asked_about_the_cluster() -> None:
-    """It would only say that there is no leader."""
+    """The manager would only report that there is no leader."""
     out = Finding(level=ERROR, topic=MEMBERSHIP, text="this node is not in the cluster any more: it was removed")
     networks = SimpleNamespace(diagnose=AsyncMock(return_value=([], [])))
     health = SimpleNamespace(node_id="a", is_out=True, examine=AsyncMock(return_value=[out]))

@@ -1,4 +1,4 @@
-"""What the images of a stack mean, as the daemon adds it to a deploy on its way to the managers."""
+"""Tests how the daemon adds image digests and registry credentials to a deploy request before forwarding it."""
 
 from types import SimpleNamespace
 from typing import Any

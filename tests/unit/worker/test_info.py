@@ -1,4 +1,4 @@
-"""What GET /info and /version tell of the settings and of programs."""
+"""Tests the settings and tool versions reported by GET /info and GET /version."""
 
 import subprocess
 from pathlib import Path
@@ -21,7 +21,7 @@ def test_version_lookup_is_retried_after_a_timeout(tmp_path: Path, monkeypatch: 
     with monkeypatch.context() as busy:
         busy.setattr(subprocess, "run", raise_timeout)
         assert tool_versions(settings) == {"crun": "unknown", "conmon": "unknown"}
-    assert tool_versions(settings) == {"crun": "1.2", "conmon": "unknown"}  # there is no conmon
+    assert tool_versions(settings) == {"crun": "1.2", "conmon": "unknown"}  # conmon is not installed
 
 
 def test_mirrors_and_insecure_registries_are_shown() -> None:

@@ -1,4 +1,4 @@
-"""Locks by name."""
+"""Tests named locks."""
 
 import asyncio
 import gc

@@ -1,4 +1,4 @@
-"""Reading users' compose files on a node."""
+"""Tests concurrency limits for reading users' compose files on a node."""
 
 import asyncio
 from pathlib import Path
@@ -20,7 +20,7 @@ async def test_compose_file_reads_are_serialized_per_user(monkeypatch: pytest.Mo
         name = caller.current().name
         reading.append(name)
         most[name] = max(most[name], reading.count(name))
-        await both.wait()  # users do not wait for one another
+        await both.wait()  # different users must not block each other
         reading.remove(name)
         return Deployment()
 

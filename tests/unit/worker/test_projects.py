@@ -1,4 +1,4 @@
-"""The process that reads compose files for the daemon."""
+"""Tests the subprocess that reads compose files for the daemon."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Which way to an address leads through a proxy: the rules of Go's programs."""
+"""Tests that HTTP proxy selection follows the rules of Go's standard library."""
 
 import pytest
 from yarl import URL

@@ -1,4 +1,4 @@
-"""A worker's registry asks managers: the next one where one is gone, and all again with more time where all are slow."""
+"""Tests how a worker's registry calls managers: it skips unreachable ones and retries with longer timeouts."""
 
 import asyncio
 from pathlib import Path

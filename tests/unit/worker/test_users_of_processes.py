@@ -1,4 +1,4 @@
-"""Ids of a process's users on the machine."""
+"""Tests mapping a process's user and group IDs to host IDs."""
 
 import os
 import subprocess

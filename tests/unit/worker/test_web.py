@@ -1,4 +1,4 @@
-"""Where redirects lead: servers of these tests' own, which for the first request count as another machine's."""
+"""Tests URL fetching and its redirect rules. A local test server is made to count as a remote host."""
 
 from unittest.mock import patch
 
@@ -30,7 +30,7 @@ async def test_remote_redirect_to_a_local_address_is_rejected(name: str) -> None
     app.router.add_get("/{path}", serve)
     async with TestServer(app) as server:
         url = str(server.make_url("/first"))
-        if name != "[::ffff:127.0.0.1]":  # which only a server for IPv6 answers
+        if name != "[::ffff:127.0.0.1]":  # only an IPv6 server would accept this address
             assert await fetch_text(url) == "own", "who names this machine means it"
         asked.clear()
         with (

@@ -1,4 +1,4 @@
-"""Versions of the Engine API: which are served, and which one a request asks for by its path."""
+"""Defines the supported Engine API versions and determines which one a request uses."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from common.errors import InvalidArgument
 
 ApiVersion = tuple[int, int]
 
-MAX_API_VERSION = "1.55"  # newest version that is served
+MAX_API_VERSION = "1.55"  # newest supported version
 MIN_API_VERSION = "1.24"
 API_VERSION_KEY: web.RequestKey[ApiVersion] = web.RequestKey("api-version", tuple)
 
@@ -21,11 +21,11 @@ def parse_version(text: str) -> ApiVersion:
 
 
 NEWEST_VERSION, OLDEST_VERSION = parse_version(MAX_API_VERSION), parse_version(MIN_API_VERSION)
-_UNVERSIONED_BASELINE = (1, 51)  # requests that name no version keep what was there for them in this one
+_UNVERSIONED_BASELINE = (1, 51)  # unversioned requests still get this version's fields
 
 
 def check_version(text: str) -> ApiVersion:
-    """The version behind the "v" of a path. Raises InvalidArgument where it is not served."""
+    """Parse the version from a path prefix. Raises InvalidArgument if it is unsupported."""
     asked = parse_version(text)
     if asked < OLDEST_VERSION:
         raise InvalidArgument(
@@ -38,11 +38,11 @@ def check_version(text: str) -> ApiVersion:
 
 
 def request_version(request: web.Request) -> ApiVersion:
-    """The version that the client asked for by its path, the newest where it named none."""
+    """Return the version in the request's path, or the newest if there is none."""
     return request.get(API_VERSION_KEY) or NEWEST_VERSION
 
 
 def response_version_range(request: web.Request) -> tuple[ApiVersion, ApiVersion]:
-    """The oldest and the newest version whose fields an answer has: one and the same where the client named it."""
+    """Return the oldest and newest version whose fields the response includes. They are equal if the path names a version."""
     asked = request.get(API_VERSION_KEY)
     return (asked, asked) if asked else (_UNVERSIONED_BASELINE, NEWEST_VERSION)

@@ -1,4 +1,4 @@
-"""The differences between the versions of the Engine API that clients can see in answers, by endpoint."""
+"""Lists how responses differ between Engine API versions, by endpoint."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _LEGACY_BRIDGE_FIELDS = (
 
 
 def _add_short_aliases(container: dict[str, Any]) -> None:
-    """The container's short id and host name were among its aliases from its first start on."""
+    """Add the short id and hostname to the network aliases of a container that has been started."""
     if container["State"]["StartedAt"] == ZERO_TIME:
         return
     names = [container["Id"][:12], container["Config"]["Hostname"]]
@@ -31,7 +31,7 @@ def _add_short_aliases(container: dict[str, Any]) -> None:
 
 
 def _use_security_option_names(info: dict[str, Any]) -> None:
-    """Security options were names alone."""
+    """Reduce security options to their names."""
     options = (dict(part.partition("=")[::2] for part in text.split(",")) for text in info["SecurityOptions"])
     info["SecurityOptions"] = [option["name"] for option in options]
 

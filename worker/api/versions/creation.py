@@ -1,4 +1,4 @@
-"""What older versions of the Engine API mean by a container's options, in the words of the newest."""
+"""Translates container options from older Engine API versions to their meaning in the newest."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from worker.runtime.cgroups import cgroup_hierarchies
 
 
 def upgrade_host_config(request: web.Request, host: HostConfig) -> HostConfig:
-    """The options as the client's version means them."""
+    """Apply the defaults and semantics of the client's API version to a host config."""
     asked = request_version(request)
-    if asked < (1, 25):  # the client removes the container itself, and misses it where it is gone
+    if asked < (1, 25):  # these clients remove the container and fail if it is missing
         host = replace(host, auto_remove=False)
     if asked < (1, 40):
         host = replace(host, ipc_mode=host.ipc_mode or "shareable")
@@ -26,7 +26,7 @@ def upgrade_host_config(request: web.Request, host: HostConfig) -> HostConfig:
         host = replace(host, cgroupns_mode=host.cgroupns_mode or "host")
     if asked < (1, 42):
         host = replace(host, console_size=[0, 0], mounts=[_drop_unrelated_options(mount) for mount in host.mounts])
-    if asked < (1, 53):  # a port without bindings was published on a free one
+    if asked < (1, 53):  # a port without bindings was published on a random port
         host = replace(
             host, port_bindings={port: found or [PortBinding()] for port, found in host.port_bindings.items()}
         )
@@ -34,7 +34,7 @@ def upgrade_host_config(request: web.Request, host: HostConfig) -> HostConfig:
 
 
 def check_version_support(request: web.Request, host: HostConfig, networking: NetworkingConfig) -> None:
-    """Refuse what newer versions brought and must not be passed over in silence, as Docker does. Raises InvalidArgument."""
+    """Raise InvalidArgument, as Docker does, for options newer than the client's version that must not be silently ignored."""
     if len(networking.endpoints_config) > 1 and request_version(request) < (1, 44):
         names = ", ".join(networking.endpoints_config)
         raise InvalidArgument(
@@ -46,7 +46,7 @@ def check_version_support(request: web.Request, host: HostConfig, networking: Ne
 
 
 def _versioned_mount_options(mount: Mount) -> Iterator[tuple[int, str]]:
-    """What came with a later version, the minor number of which is given."""
+    """Yield (required minor version, description) for each version-dependent option that a mount uses."""
     if mount.bind_options and mount.bind_options.read_only_force_recursive:
         yield 44, "BindOptions.ReadOnlyForceRecursive"
     if mount.volume_options and mount.volume_options.subpath:
@@ -58,8 +58,10 @@ def _versioned_mount_options(mount: Mount) -> Iterator[tuple[int, str]]:
 def apply_top_level_runtime(
     host: HostConfig, beside: str | None, known: Collection[str]
 ) -> tuple[HostConfig, list[str]]:
-    """The options with the runtime that the client named beside them, and warnings. Docker does not see it there, so one that is not
-    `known` must not fail."""
+    """Apply a runtime given at the top level of the request, and return the host config and warnings.
+
+    Docker ignores that field, so a runtime that is not in `known` only causes a warning.
+    """
     if not beside or host.runtime:
         return host, []
     if beside not in known:
@@ -68,12 +70,12 @@ def apply_top_level_runtime(
 
 
 def is_read_only_non_recursive(request: web.Request) -> bool:
-    """Whether what is mounted below a read-only bind stays writable."""
+    """Return whether submounts of a read-only bind mount stay writable."""
     return request_version(request) < (1, 44)
 
 
 def upgrade_update_request(request: web.Request, wanted: UpdateRequest) -> UpdateRequest:
-    """Limits that did not count yet are left out."""
+    """Drop the limits that the client's API version did not support."""
     asked = request_version(request)
     if asked < (1, 40):
         wanted = replace(wanted, pids_limit=None)
@@ -81,7 +83,7 @@ def upgrade_update_request(request: web.Request, wanted: UpdateRequest) -> Updat
 
 
 def _drop_unrelated_options(mount: Mount) -> Mount:
-    """Options for another type of mount said nothing."""
+    """Drop options for other mount types, which older versions ignored."""
     return replace(
         mount,
         bind_options=mount.bind_options if mount.type == "bind" else None,

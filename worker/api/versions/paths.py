@@ -1,4 +1,4 @@
-"""The API's version in front of a path: what comes after it is found as if it came alone."""
+"""Routes paths with an API version prefix as if they had none."""
 
 from __future__ import annotations
 
@@ -8,20 +8,22 @@ from typing import NamedTuple, cast
 from aiohttp import web
 from yarl import URL
 
-VERSION_MATCH_KEY = "api_version"  # its name in a request's match
+VERSION_MATCH_KEY = "api_version"  # key in the request's match_info
 _VERSIONED_PATH = re.compile(r"/v([0-9.]+)(/.*)")
 
 
 class _RoutingRequest(NamedTuple):
-    """What a router looks at. A clone of the request would cost more than all else that finding its route does."""
+    """Holds the request attributes that the router reads. Cloning the request would cost more than the routing itself."""
 
     method: str
     rel_url: URL
 
 
 class VersionPrefixResource(web.DynamicResource):
-    """All routes of `router` once more, below "/v" with any version. A route of its own for each would be twice the patterns to
-    compile at a start, and a hundred to try for each request."""
+    """Serves every route of `router` under any "/v<version>" prefix.
+
+    Registering each route twice would double the patterns compiled at startup and try about a hundred of them per request.
+    """
 
     def __init__(self, router: web.UrlDispatcher) -> None:
         super().__init__(f"/v{{{VERSION_MATCH_KEY}:[0-9.]+}}{{path:/.*}}")

@@ -1,7 +1,7 @@
-"""How one version's JSON differs from the next, as data: fields that came or went, and values that changed.
+"""Defines declarative rules for how JSON responses differ between API versions.
 
-Endpoints write every field that any version has; the rules of `changes` take away what the client's version does not have.
-A path's parts are names, or "*" for every item of a list or a map.
+Handlers emit the fields of all versions, and the rules in worker/api/versions/changes.py adapt them to the client's. A path is a
+dot-separated list of names, where "*" matches every item of a list or map.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from worker.api.versions.asked import ApiVersion
 
 class VersionRule(Protocol):
     def apply(self, value: Any, oldest: ApiVersion, newest: ApiVersion) -> None:
-        """Change an answer in place for a client who knows these versions."""
+        """Modify a response in place for a client that expects the versions from `oldest` to `newest`."""
 
 
 @dataclass(frozen=True)
 class AddedIn:
-    """Fields that are there from a version on."""
+    """Declares fields that were added in `version`."""
 
     version: ApiVersion
     paths: tuple[str, ...]
@@ -32,7 +32,7 @@ class AddedIn:
 
 @dataclass(frozen=True)
 class RemovedIn:
-    """Fields that are gone from a version on."""
+    """Declares fields that were removed in `version`."""
 
     version: ApiVersion
     paths: tuple[str, ...]
@@ -44,7 +44,7 @@ class RemovedIn:
 
 @dataclass(frozen=True)
 class DefaultsBefore:
-    """Fields of the object at a path that were there until a version also where they say nothing."""
+    """Declares fields of the object at `path` that were present even when empty before `version`."""
 
     version: ApiVersion
     path: str
@@ -58,7 +58,7 @@ class DefaultsBefore:
 
 @dataclass(frozen=True)
 class TransformBefore:
-    """What the object at a path was like until a version."""
+    """Declares a function that converts the object at `path` to its form before `version`."""
 
     version: ApiVersion
     path: str
@@ -82,7 +82,7 @@ def _split_path(path: str) -> list[str]:
 
 
 def _objects_at(value: Any, parts: list[str]) -> Iterator[dict[str, Any]]:
-    """The objects at a path; none where the path ends early."""
+    """Yield the objects at a path, or nothing if it does not exist."""
     if not parts:
         if isinstance(value, dict):
             yield value

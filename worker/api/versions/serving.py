@@ -1,4 +1,4 @@
-"""Endpoints that answer each client as its version of the API has it."""
+"""Wraps handlers so that requests and responses follow the client's API version."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ Query = MultiDict[str]
 
 
 def versioned_handler(route: web.RouteDef) -> Handler:
-    """The route's handler for all versions that are served; the others are refused."""
+    """Wrap a route's handler to serve all supported versions and reject the others."""
     return partial(_serve, f"{route.method} {route.path}", route.handler)
 
 
@@ -40,7 +40,7 @@ async def _serve(name: str, handler: Handler, request: web.Request) -> web.Strea
 
 
 def adapt_response(name: str, request: web.Request, answer: Any) -> Any:
-    """An answer of the endpoint `name`, changed in place to what the client's version has."""
+    """Adapt a response of the endpoint `name` to the client's version, in place."""
     for rule in RESPONSE_RULES[name]:
         rule.apply(answer, *response_version_range(request))
     return answer
@@ -55,23 +55,23 @@ def _add_default_filter(query: Query, name: str, value: str) -> None:
 
 
 def _include_named_volumes(query: Query) -> None:
-    """Named volumes were pruned too."""
+    """Prune named volumes too, as older versions did."""
     _add_default_filter(query, "all", "true")
 
 
 def _convert_legacy_filter(query: Query) -> None:
-    """A repository's pattern had a parameter of its own."""
+    """Convert the legacy `filter` parameter to a reference filter."""
     if pattern := query.get("filter"):
         _add_default_filter(query, "reference", pattern)
 
 
 def _attach_all_streams(query: Query) -> None:
-    """A web socket had all streams, whatever was asked for."""
+    """Attach all streams, as older versions did for WebSockets."""
     query.update({"stdin": "1", "stdout": "1", "stderr": "1"})
 
 
 def _drop_wait_condition(query: Query) -> None:
-    """A wait knew no conditions."""
+    """Drop the wait condition, which older versions ignored."""
     query.popall("condition", None)
 
 
@@ -84,7 +84,7 @@ _QUERY_UPGRADES: dict[str, tuple[ApiVersion, Callable[[Query], None]]] = {
 
 
 def upgrade_request(name: str, request: web.Request) -> web.Request:
-    """The request to the endpoint `name` with its query as the newest version has it. Raises InvalidArgument."""
+    """Return the request with its query converted to the newest version's form. Raises InvalidArgument."""
     until, change = _QUERY_UPGRADES.get(name, ((0, 0), None))
     if change is None or request_version(request) >= until:
         return request

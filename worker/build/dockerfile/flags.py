@@ -1,4 +1,4 @@
-"""The flags of an instruction (`--from=build`), cut off its text and checked against what the instruction knows. Pure."""
+"""Parses and validates an instruction's flags, such as `--from=build`. Does no I/O."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _BOOLEAN_KEYS = ("readonly", "readwrite", "required")
 
 
 class InstructionFlags:
-    """The flags in front of `text`; `rest` is what follows them. Every flag must be asked for: `done()` refuses the others."""
+    """Parses the flags at the start of `text`. `reject_unknown()` fails on any flag that was not consumed."""
 
     def __init__(self, keyword: str, text: str, escape: str) -> None:
         self._keyword = keyword
@@ -39,7 +39,7 @@ class InstructionFlags:
         self.remainder = text
 
     def pop_all(self, name: str) -> list[str]:
-        """All values of a flag that may come several times. Raises InvalidArgument for one without a value."""
+        """Consume all values of a repeatable flag. Raises InvalidArgument if one has no value."""
         self._valid_names.append(name)
         found = [value for key, value in self._remaining if key == name]
         self._remaining = [(key, value) for key, value in self._remaining if key != name]
@@ -54,7 +54,7 @@ class InstructionFlags:
         return found[0] if found else ""
 
     def pop_bool(self, name: str) -> bool | None:
-        """None where it is not given."""
+        """Consume a boolean flag. Return None if it is absent."""
         self._remaining = [(key, "true" if key == name and value is None else value) for key, value in self._remaining]
         text = self.pop_value(name).lower()
         if text not in ("", "true", "false"):
@@ -70,7 +70,7 @@ class InstructionFlags:
 
 
 def _unquote(word: str, escape: str) -> str:
-    """Without the quotes and escapes around it; variables stay."""
+    """Remove quotes and escapes, leaving variables unexpanded."""
     found, quote, position = "", "", 0
     while position < len(word):
         char = word[position]
@@ -87,7 +87,7 @@ def _unquote(word: str, escape: str) -> str:
 
 
 def parse_run_mount(text: str) -> RunMount:
-    """One `--mount=type=cache,target=/x,…`. Raises InvalidArgument."""
+    """Parse the value of one `--mount` flag. Raises InvalidArgument."""
     given: dict[str, str | None] = {}
     for field in _split_fields(text):
         name, equals, value = field.partition("=")
@@ -147,7 +147,7 @@ def _parse_bool(given: Mapping[str, str | None], name: str) -> bool:
 
 
 def _split_fields(text: str) -> Sequence[str]:
-    """Fields between commas; a field in double quotes may hold commas itself."""
+    """Split on commas outside double quotes."""
     fields, field, quoted = [], "", False
     for char in text:
         if char == '"':

@@ -1,4 +1,4 @@
-"""One instruction's text taken apart in the ways that instructions share: flags, words, JSON form, name=value pairs. Pure."""
+"""Parses the argument forms that instructions share: flags, words, JSON arrays and name=value pairs. Does no I/O."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ KEYWORDS_WITH_FLAGS = ("FROM", "RUN", "COPY", "ADD", "HEALTHCHECK")
 
 
 class InstructionArgs:
-    """What one instruction's parser works on."""
+    """The arguments of one instruction, as passed to its parser."""
 
     def __init__(self, line: LogicalLine, escape: str) -> None:
         self.line = line
@@ -38,7 +38,7 @@ class InstructionArgs:
         return self.text
 
     def json_form(self) -> list[str] | None:
-        """The words of the JSON form; None where it is not that."""
+        """Return the arguments of the JSON array form, or None if they are not in that form."""
         if not self.text.startswith("["):
             return None
         try:
@@ -48,12 +48,12 @@ class InstructionArgs:
         return value if isinstance(value, list) and all(isinstance(word, str) for word in value) else None
 
     def command(self) -> Command:
-        """It may be empty: a CMD without words takes the base's command away."""
+        """Parse a command in exec or shell form. It may be empty, which clears the base image's command."""
         exact = self.json_form()
         return Command((self.text,), shell=True) if exact is None else Command(tuple(exact))
 
     def pairs(self) -> tuple[tuple[str, str], ...]:
-        """name=value …, or the older "name value"."""
+        """Parse name=value pairs, or the legacy "name value" form."""
         words = split_words(self.require_text(), self.escape)
         if "=" not in words[0]:
             value = self.text[len(words[0]) :].strip()

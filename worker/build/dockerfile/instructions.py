@@ -1,4 +1,4 @@
-"""The instructions of a Dockerfile as typed objects. Variables in them are not put in yet: their values depend on what ran before."""
+"""Defines typed Dockerfile instructions. Variables are not yet expanded, because their values depend on earlier steps."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from worker.build.dockerfile.lines import Heredoc
 
 
 class Instruction(msgspec.Struct, frozen=True, kw_only=True):
-    """`text` on one line as people are shown it; `line` of the Dockerfile, from 1."""
+    """The base of all instructions. `text` is a one-line form for display, and `line` is the 1-based Dockerfile line."""
 
     text: str
     line: int
 
 
 class Command(msgspec.Struct, frozen=True):
-    """`words` as they are run, or one text for the shell."""
+    """A command in exec form or, if `shell` is set, a single string for the shell."""
 
     words: tuple[str, ...]
     shell: bool = False
@@ -28,7 +28,7 @@ class From(Instruction, frozen=True, kw_only=True):
 
 
 class Arg(Instruction, frozen=True, kw_only=True):
-    """Pairs of name and default; None without one."""
+    """Declares build arguments as (name, default) pairs. The default is None if omitted."""
 
     pairs: tuple[tuple[str, str | None], ...]
 
@@ -38,19 +38,19 @@ class Env(Instruction, frozen=True, kw_only=True):
 
 
 class Label(Instruction, frozen=True, kw_only=True):
-    """`literal`: pairs of the request, in which no variable and no quote counts."""
+    """Sets labels. `literal` marks labels from the request, in which variables and quotes are not interpreted."""
 
     pairs: tuple[tuple[str, str], ...]
     literal: bool = False
 
 
 class RunMount(msgspec.Struct, frozen=True, kw_only=True):
-    """One `--mount` of RUN. `kind`: bind, cache, tmpfs, secret, ssh. Texts may hold variables; empty where the kind's default holds."""
+    """One `--mount` of RUN. `kind` is bind, cache, tmpfs, secret or ssh. Strings may hold variables; empty means the default."""
 
     kind: str = "bind"
     source: str = ""
     target: str = ""
-    origin: str = ""  # from=
+    origin: str = ""  # the `from` option
     id: str = ""
     read_only: bool | None = None
     sharing: str = "shared"
@@ -70,7 +70,7 @@ class Run(Instruction, frozen=True, kw_only=True):
 
 
 class Copy(Instruction, frozen=True, kw_only=True):
-    """COPY, and ADD with `adds`. `heredocs`: files that stand in the Dockerfile itself, sources like the others."""
+    """A COPY or, if `adds` is set, an ADD. `origin` is `--from`, and `heredocs` are inline source files."""
 
     sources: tuple[str, ...]
     destination: str
@@ -87,7 +87,7 @@ class Copy(Instruction, frozen=True, kw_only=True):
     heredocs: tuple[Heredoc, ...] = ()
 
     def find_heredoc(self, source: str) -> Heredoc | None:
-        """The one that a source means."""
+        """Return the heredoc that a source refers to, if any."""
         name = source.lstrip("<-").strip("'\"") if source.startswith("<<") else ""
         return {document.name: document for document in self.heredocs}.get(name)
 
@@ -125,7 +125,7 @@ class StopSignal(Instruction, frozen=True, kw_only=True):
 
 
 class Healthcheck(Instruction, frozen=True, kw_only=True):
-    """`command` None is NONE; times in nanoseconds."""
+    """A HEALTHCHECK. `command` is None for NONE, and durations are in nanoseconds."""
 
     command: Command | None
     interval: int = 0

@@ -1,6 +1,6 @@
-"""A Dockerfile's text cut into instructions: directives, comments, continued lines, heredocs. What they mean is parse.py's.
+"""Splits a Dockerfile into logical lines, handling directives, comments, continuations and heredocs. Does no I/O.
 
-Pure. The grammar is that of BuildKit's Dockerfile frontend, which Docker ships.
+The grammar is that of BuildKit's Dockerfile frontend. worker/build/dockerfile/parse.py interprets the lines.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _HEREDOC_KEYWORDS = ("RUN", "COPY", "ADD")
 
 
 class Heredoc(msgspec.Struct, frozen=True):
-    """`expand`: variables in it count (its name was not quoted). `data` as it was written, `content` without the tabs of "<<-"."""
+    """A heredoc. `expand` is set if the delimiter is unquoted. `data` is the raw body; `content` has tabs stripped for "<<-"."""
 
     name: str
     data: str
@@ -32,7 +32,7 @@ class Heredoc(msgspec.Struct, frozen=True):
 
 
 class LogicalLine(msgspec.Struct, frozen=True, kw_only=True):
-    """One instruction: its keyword in capitals and all behind it. `number`: of its first line, from 1."""
+    """One instruction, as its uppercase keyword and the remaining text. `number` is its first line, 1-based."""
 
     keyword: str
     rest: str
@@ -41,7 +41,7 @@ class LogicalLine(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def text(self) -> str:
-        """The instruction as people are shown it."""
+        """The instruction formatted for display."""
         return f"{self.keyword} {self.rest}".strip()
 
 
@@ -52,12 +52,11 @@ class Directives(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_error(number: int, message: str) -> InvalidArgument:
-    """An error at a line of the Dockerfile."""
     return InvalidArgument(f"dockerfile parse error on line {number}: {message}")
 
 
 def split_lines(text: str) -> tuple[Directives, list[LogicalLine]]:
-    """Raises InvalidArgument naming the line."""
+    """Return the parser directives and the logical lines. Raises InvalidArgument naming the line."""
     lines = text.removeprefix("\ufeff").replace("\r\n", "\n").split("\n")
     if len(lines) > MAX_DOCKERFILE_LINES:
         raise InvalidArgument(f"the Dockerfile has more than {MAX_DOCKERFILE_LINES} lines")
@@ -102,7 +101,7 @@ def _logical_lines(lines: Sequence[str], escape: str) -> Iterator[LogicalLine]:
 
 
 def _next_continuation(lines: Sequence[str], position: int) -> tuple[str | None, int]:
-    """The line that goes on with an instruction: comments and empty lines between do not count. None at the end."""
+    """Return the next continuation line (None at the end) and the new position, skipping comments and blank lines."""
     while position < len(lines):
         text = _strip_comment(lines[position])
         position += 1
@@ -112,7 +111,7 @@ def _next_continuation(lines: Sequence[str], position: int) -> tuple[str | None,
 
 
 def _strip_comment(line: str) -> str:
-    """Without a comment that fills the line."""
+    """Return "" for a whole-line comment, and otherwise the line."""
     return "" if line.lstrip().startswith("#") else line
 
 
@@ -150,7 +149,7 @@ def _heredoc_markers(line: LogicalLine, escape: str) -> Iterator[Heredoc]:
 
 
 def parse_heredoc_marker(word: str) -> Heredoc | None:
-    """What a word like <<-"EOF" announces; None where it announces nothing."""
+    """Return the heredoc that a word such as <<-"EOF" opens, or None."""
     match = _HEREDOC.fullmatch(word)
     if match is None or not match[3]:
         return None
@@ -161,7 +160,7 @@ def parse_heredoc_marker(word: str) -> Heredoc | None:
 
 
 def split_words(text: str, escape: str) -> list[str]:
-    """Words between spaces, with their quotes and escapes kept."""
+    """Split on whitespace, preserving quotes and escapes."""
     words: list[str] = []
     word, quote, position = "", "", 0
     inside = False

@@ -1,4 +1,4 @@
-"""From the lines of a Dockerfile to typed instructions. Pure; errors name the line."""
+"""Parses a Dockerfile's logical lines into typed instructions. Does no I/O; errors name the line."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Dockerfile(msgspec.Struct, frozen=True):
 
 
 def parse_dockerfile(text: str) -> Dockerfile:
-    """Raises InvalidArgument, Unsupported."""
+    """Parse the text of a Dockerfile. Raises InvalidArgument, Unsupported."""
     directives, lines = split_lines(text)
     check_syntax_directive(directives.syntax)
     parsed = [parse_line(line, directives.escape) for line in lines]
@@ -44,7 +44,7 @@ def parse_dockerfile(text: str) -> Dockerfile:
 
 
 def is_builtin_frontend(frontend: str) -> bool:
-    """The frontends that Docker publishes are what is built in; others would be programs of their own."""
+    """Return whether this is one of Docker's own Dockerfile frontends. Others are separate programs, which are not supported."""
     name = frontend.partition("@")[0].removeprefix("docker.io/").partition(":")[0]
     return name in ("docker/dockerfile", "docker/dockerfile-upstream")
 
@@ -181,7 +181,7 @@ def _parse_onbuild(given: InstructionArgs) -> Instruction:
     keyword, _, rest = given.require_text().partition(" ")
     if keyword.upper() in _FORBIDDEN_TRIGGERS:
         raise InvalidArgument(f"{keyword.upper()} isn't allowed as an ONBUILD trigger")
-    known = keyword.upper() in _PARSERS  # if not, it may be by the builder that uses the image
+    known = keyword.upper() in _PARSERS  # the builder that runs the trigger may support other keywords
     line = msgspec.structs.replace(given.line, keyword=keyword.upper() if known else keyword, rest=rest.strip())
     if known:
         parse_line(line, given.escape)

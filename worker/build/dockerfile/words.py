@@ -1,7 +1,7 @@
-"""Quotes, escapes and variables in a Dockerfile's words: `$x`, `${x:-word}`, `${x#pattern}`, `${x/pattern/word}`. Pure.
+"""Expands quotes, escapes and variables: `$x`, `${x:-word}`, `${x#pattern}`, `${x/pattern/word}`. Does no I/O.
 
-What a shell does with a RUN line is the shell's own affair; this is for the instructions that the builder reads itself.
-A few lines, each with ten times the one before, could fill the memory: what variables make of a text is limited.
+This applies to instructions that the builder interprets; RUN lines are left to the shell. The size of expansions is limited,
+because a few lines that each repeat the previous one ten times could exhaust memory.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ _VARIABLE_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*|[0-9]+|[@*#?!$-]")
 
 
 def expand(text: str, variables: Mapping[str, str], escape: str = "\\") -> str:
-    """One word: quotes and escapes taken away, variables put in. Raises InvalidArgument."""
+    """Expand one word: remove quotes and escapes and substitute variables. Raises InvalidArgument."""
     return "".join(piece for piece, _ in _Lexer(text, variables, escape).read_tokens())
 
 
 def expand_words(text: str, variables: Mapping[str, str], escape: str = "\\") -> list[str]:
-    """Several words between spaces; a variable without quotes may give several."""
+    """Expand the text and split it on whitespace. An unquoted variable may yield several words."""
     words, word, inside = [], "", False
     for piece, quoted in _Lexer(text, variables, escape).read_tokens():
         if quoted:
@@ -38,19 +38,19 @@ def expand_words(text: str, variables: Mapping[str, str], escape: str = "\\") ->
 
 
 def expand_heredoc(text: str, variables: Mapping[str, str], escape: str = "\\") -> str:
-    """The body of a heredoc: variables and escapes, but quotes are plain characters."""
+    """Expand variables and escapes in a heredoc body, treating quotes as literal characters."""
     return "".join(piece for piece, _ in _Lexer(text, variables, escape, quotes=False).read_tokens())
 
 
 class Expander:
-    """`expand` for the texts of one stage, or of what stands before the stages."""
+    """Expands the words of one stage, or of the global ARGs, and limits their total size."""
 
     def __init__(self, escape: str) -> None:
         self.escape = escape
         self._expanded_length = 0
 
     def expand(self, text: str, variables: Mapping[str, str]) -> str:
-        """Raises InvalidArgument."""
+        """Expand one word. Raises InvalidArgument."""
         found = expand(text, variables, self.escape)
         self._expanded_length += len(found)
         if self._expanded_length > MAX_TOTAL_EXPANSION:
@@ -75,7 +75,7 @@ class _Lexer:
         return value
 
     def read_tokens(self, stop: str = "") -> list[tuple[str, bool]]:
-        """(text, whether it was quoted), up to a `stop` outside of quotes, which is taken too."""
+        """Return (text, is_quoted) pairs up to an unquoted `stop`, which is consumed."""
         found: list[tuple[str, bool]] = []
         while self._position < len(self._text):
             char = self._next_char()
@@ -133,7 +133,7 @@ class _Lexer:
         return self._count_substitution(self._apply_modifier(match[0], value) if braces else value or "")
 
     def _apply_modifier(self, name: str, value: str | None) -> str:
-        """What follows the name in "${name…}"."""
+        """Parse and apply the modifier that follows the name in "${name…}"."""
         if not self._peek():
             raise InvalidArgument(f"unexpected end of {self._text!r}: a closing brace is missing")
         operator = self._next_char()
@@ -163,7 +163,7 @@ class _Lexer:
         return value
 
     def _apply_trim(self, operator: str, value: str) -> str:
-        """The shortest match goes, the longest with the operator doubled; "#" from the front, "%" from the back."""
+        """Remove the shortest matching prefix ("#") or suffix ("%"), or the longest if the operator is doubled."""
         longest = self._peek() == operator
         if longest:
             self._next_char()
@@ -180,13 +180,12 @@ class _Lexer:
         if not pattern:
             return value
         expression = "(?s)" + "".join(pattern)
-        found = (
-            compile_regex(expression) if ".*" in pattern else re.compile(expression)
-        )  # which is quicker, and cannot go back
+        # without ".*" there is no backtracking, and `re` is faster
+        found = compile_regex(expression) if ".*" in pattern else re.compile(expression)
         return str(found.sub(lambda _: self._count_substitution(replacement), value, 0 if every else 1))
 
     def _read_pattern(self, stop: str) -> str:
-        """A pattern: variables are put in, escapes stay for the pattern itself."""
+        """Read a pattern, substituting variables but keeping escapes for the glob."""
         found = ""
         while self._position < len(self._text):
             char = self._next_char()
@@ -202,13 +201,13 @@ class _Lexer:
 
 
 def _strip_prefix(pattern: Iterable[str], value: str) -> str:
-    """What follows the pattern, where the value begins with it."""
+    """Remove the prefix of `value` that matches the pattern, if any."""
     found = compile_regex("(?s)" + "".join(pattern)).match(value)
     return value[found.end() :] if found else value
 
 
 def _glob_to_regex(pattern: str, escape: str, star: str) -> list[str]:
-    """Regular expressions, one for each of its characters."""
+    """Translate a glob into one regular expression per character."""
     found, position = [], 0
     while position < len(pattern):
         char = pattern[position]

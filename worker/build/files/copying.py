@@ -1,4 +1,4 @@
-"""COPY and ADD: putting files and archives into a root file system. Runs in child processes."""
+"""Copies files and extracts archives into a root file system for COPY and ADD. Runs in helper processes."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
 def copy_sources(job: dict[str, Any]) -> None:
-    """Copy job["sources"] to job["target"] below job["root"]: {"owner" (text or ""), "mode", "exclude", "parents", "unpack"}.
+    """Copy job["sources"] to job["target"] under job["root"]. Options are "owner", "mode", "exclude", "parents" and "unpack".
 
-    "owner" empty: files keep theirs where "owners" says so, elsewise root has them.
+    If "owner" is empty, files keep their owner when "owners" is set and otherwise belong to root.
     """
     with ExitStack() as stack:
         sources = resolve_sources(job, stack)
@@ -68,7 +68,7 @@ class _Copier:
             applier.finish()
 
     def _destination(self, one: ResolvedSource) -> str:
-        """The path in the root file system that the source itself gets."""
+        """Return the source's destination path in the root file system."""
         if one.includes_top and (self._target.is_directory or one.kept):
             return f"{self._target.path}/{one.kept or one.named}".strip("/")
         return self._target.path
@@ -85,7 +85,7 @@ class _Copier:
         return TarExtractor(root, ExtractOptions(whiteouts=False, keep_kind=keep_kind))
 
     def _unpack(self, one: ResolvedSource) -> bool:
-        """Extract an archive into the target; False where the file is none."""
+        """Extract an archive into the target. Return False if the file is not an archive."""
         file = open_in_root(one.root, one.source.path, os.O_RDONLY | os.O_NONBLOCK)
         try:
             if not is_archive(file):
@@ -124,7 +124,7 @@ def _read_decompressed(file: int) -> Iterator[bytes]:
 
 
 def is_archive(file: int) -> bool:
-    """Whether the file is a tar, plain or compressed: its first header must be sound."""
+    """Return whether the file is a plain or compressed tar with a valid first header."""
     start = os.read(file, 16)
     if not start or (not detect_compression(start) and os.fstat(file).st_size < BLOCK_SIZE):
         return False

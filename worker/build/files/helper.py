@@ -1,8 +1,8 @@
-"""The child process that does a build's file work: `python -m worker.build.files.helper '{"parent": pid}'`.
+"""Performs a build's file operations in a child process: `python -m worker.build.files.helper '{"parent": pid}'`.
 
-One job a line on standard input, one answer a line on standard output, as worker/images/child.py answers; it ends with its
-input and dies with the daemon. The jobs "unpack" and "mirror" are followed by bytes in frames: four bytes of length and the data,
-none at their end.
+It reads one job per line from stdin and writes one response per line to stdout, in the format of worker/images/child.py. It exits
+at the end of its input and dies with the daemon. The "unpack" and "mirror" jobs are followed by frames, each a 4-byte length and
+the data; an empty frame ends them.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def _unpack(job: Job, chunks: Iterator[bytes]) -> None:
 
 
 def _confine_entry(entry: TarEntry) -> TarEntry:
-    """Some clients name files relative to a folder inside their context: "../a" is the context's own "a"."""
+    """Confine an entry to the context. Some clients name files relative to a subdirectory, so "../a" means the context's "a"."""
     link = _confine_path(entry.link) if entry.type == HARD_LINK else entry.link
     return entry._replace(name=_confine_path(entry.name), link=link)
 
@@ -73,7 +73,7 @@ def _pack(job: Job) -> Job:
 
 
 def _merge(job: Job) -> None:
-    """Bring what the folders `uppers` (overlays' uppers, lowest first) changed into `root`, which shows what they stand on."""
+    """Apply the overlay upper directories job["uppers"], lowest first, to job["root"], which shows their base."""
     root = os.open(job["root"], _DIR_FLAGS)
     try:
         for upper in job["uppers"]:
@@ -90,7 +90,7 @@ def _merge(job: Job) -> None:
 
 
 def apply_dockerignore(job: dict[str, Any]) -> None:
-    """Apply a .dockerignore: remove from the folder job["root"] what job["patterns"] exclude."""
+    """Remove the files under job["root"] that the .dockerignore lines job["patterns"] exclude."""
     ignore = IgnoreMatcher(job["patterns"])
     folder = os.open(job["root"], os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
@@ -140,13 +140,13 @@ def _run_job(job: Job, stdin: BinaryIO) -> Job:
     except (ShoalError, OSError) as error:
         return error_response(error)
     finally:
-        deque(chunks, maxlen=0)  # the rest of what is refused
+        deque(chunks, maxlen=0)  # drain the remaining input of a failed job
 
 
 def main() -> int:
     die_with_parent(signal.SIGKILL)
     if os.getppid() != json.loads(sys.argv[1])["parent"]:
-        return 1  # the daemon died before the line above took hold
+        return 1  # the daemon died before the parent-death signal was set
     os.umask(0)
     stdin = sys.stdin.buffer
     while line := stdin.readline():

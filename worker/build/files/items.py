@@ -1,4 +1,4 @@
-"""What clients say of their files, Shoal's own and BuildKit's, in one form. Runs in child processes."""
+"""Parses the file listings of Shoal and BuildKit clients into one format. Runs in helper processes."""
 
 from __future__ import annotations
 
@@ -12,18 +12,21 @@ from common.listing import ENTRY_HEADER, decode_records
 from common.protowire import iter_fields, to_signed64
 from worker.images.tar.applier import split_member_name
 
-# Bits of Go's os.FileMode; the first kind that fits counts.
+# Type bits of Go's os.FileMode. The first match wins.
 _GO_FILE_TYPES = (
     (1 << 31, stat.S_IFDIR), (1 << 27, stat.S_IFLNK), (1 << 25, stat.S_IFIFO), (1 << 24, stat.S_IFSOCK),
     (1 << 21, stat.S_IFCHR), (1 << 26, stat.S_IFBLK),
 )  # fmt: skip
 _GO_SPECIAL_BITS = ((1 << 23, stat.S_ISUID), (1 << 22, stat.S_ISGID), (1 << 20, stat.S_ISVTX))
-_SAFE_PATH_LENGTH = 64  # characters of a path that can be neither too deep nor too long in a part
+_SAFE_PATH_LENGTH = 64  # shorter paths cannot exceed the depth or name length limit
 
 
 class FileMetadata(NamedTuple):
-    """`mode` as st_mode; `mtime` in nanoseconds; `link` of a regular file makes it a hard link. `stamp` changes whenever the content may
-    have; it is empty where the client has nothing to tell that by but size and time."""
+    """One file in a client's listing. `mode` is an st_mode and `mtime` is in nanoseconds.
+
+    A regular file with `link` is a hard link. `stamp` changes whenever the content may have changed; it is empty if the client
+    reports only size and mtime.
+    """
 
     path: str
     mode: int
@@ -42,9 +45,9 @@ class FileMetadata(NamedTuple):
 
 
 def read_listing(listing: bytes, client: str, known: Mapping[bytes, FileMetadata]) -> dict[bytes, FileMetadata]:
-    """The items by their descriptions, in order; those that are `known` are not read again. Raises InvalidArgument.
+    """Return the files in order, keyed by their encoded descriptions. Those in `known` are not parsed again.
 
-    Nothing among them leads out of their folder: each one's parent is a folder that came before, never a link.
+    No path can escape the root: each parent must be a directory listed earlier, never a link. Raises InvalidArgument.
     """
     read, found, modes = _READERS[client], {}, {"": stat.S_IFDIR}
     try:
@@ -79,7 +82,7 @@ def _parse_shoal_item(description: bytes) -> FileMetadata:
 
 
 def _parse_buildkit_item(packet: bytes) -> FileMetadata:
-    """The field `stat` of fsutil's Packet, by the numbers in worker/buildkit/session_messages.py."""
+    """Parse the `stat` field of an fsutil Packet, using the field numbers in worker/buildkit/session_messages.py."""
     fields = [*iter_fields(_fields_by_number(packet)[2])]
     field = {number: value for number, _, value in fields}.get
     pairs = [_fields_by_number(value) for number, _, value in fields if number == 10]

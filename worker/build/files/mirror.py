@@ -1,12 +1,12 @@
-"""A mirror of a client's folder, brought up to date by a transfer (common/listing.py). Runs in child processes.
+"""Updates the mirror of a client's directory from a transfer (common/listing.py). Runs in helper processes.
 
-    files/   what the client has
-    items    how the client described each of them
-    state    the digest of that listing, and what else a transfer of the same one needs
+    files/   the client's files
+    items    the client's description of each file
+    state    the digest of that listing, and what is needed to handle the same listing again
 
-An unchanged folder costs one digest of its listing, and a changed one no system call for a file that is the same: `items` says what
-is in `files`, which nobody else writes. `state` is removed before the first change and written after the last, and a mirror without it
-begins anew, so one that was broken off is never believed.
+An unchanged directory costs one hash of its listing. In a changed one, unchanged files need no system calls, because `items`
+describes `files` and nothing else writes there. `state` is removed before the first change and written after the last. A mirror
+without it is rebuilt from scratch, so an interrupted update is never trusted.
 """
 
 from __future__ import annotations
@@ -28,15 +28,19 @@ from worker.build.files.mirrored import ContentWriter, finalize_tree, update_tre
 from worker.images.differences import disk_usage
 from worker.images.tar.tarread import TarSource
 
-# Times before 2000 are not those of a change: Nix, and archives that are to be reproducible, give all files the same one.
+# Mtimes before 2000 are synthetic: Nix and reproducible archives give all files the same one.
 _MIN_REAL_MTIME = 946_684_800 * 10**9
-_MAX_RECHECKED, _MAX_RECHECK_SIZE = 1000, 256 << 10  # the most files that `_movable` names, and bytes of each
+_MAX_RECHECKED, _MAX_RECHECK_SIZE = 1000, 256 << 10  # limits of `_possibly_replaced`: files, bytes each
 
 FilesByNumber = dict[int, FileMetadata]
 
 
 class _MirrorState(NamedTuple):
-    """`identity` changes with the files. `doubted`: those whose descriptions might stay when they change; `on_top`: see `_movable`."""
+    """The contents of the state file. `identity` changes whenever the files do.
+
+    `doubted` are files that could change without a change in their metadata. `on_top` is `_possibly_replaced` for the root
+    directory.
+    """
 
     listing: bytes = b""
     identity: str = ""
@@ -46,7 +50,7 @@ class _MirrorState(NamedTuple):
 
 
 class _UpdatePlan(NamedTuple):
-    """`new`: files that are written, `again`: those that are compared. `before` and `after` are None where the listing is the last one."""
+    """The files to write (`new`) and to compare (`again`). `before` and `after` are None if the listing is unchanged."""
 
     new: FilesByNumber
     again: FilesByNumber
@@ -55,9 +59,10 @@ class _UpdatePlan(NamedTuple):
 
 
 def update(job: dict[str, Any], chunks: Iterator[bytes]) -> dict[str, Any]:
-    """{"files", "identity"} of the mirror in job["folder"]; {"wanted": numbers}, and no change, where the transfer lacks contents.
+    """Update the mirror in job["folder"] and return {"files", "identity"}.
 
-    job["now"]: nanoseconds, of before the client was asked for any.
+    If the transfer lacks needed contents, change nothing and return {"wanted": file numbers}. job["now"] is a time in nanoseconds
+    from before any content was requested.
     """
     folder, source, now = Path(job["folder"]), TarSource(chunks), job["now"]
     listing, offered = _read_record(source), _unpack_numbers(_read_record(source))
@@ -75,13 +80,13 @@ def update(job: dict[str, Any], chunks: Iterator[bytes]) -> dict[str, Any]:
             state = _apply_plan(folder, plan, state, _read_chunks(source, offered), now)._replace(listing=digest)
             _save_state(folder, state)
         except BaseException:
-            _clear(folder)  # of no use any more, and it may be what fills the disk
+            _clear(folder)  # now useless, and it may be what filled the disk
             raise
     return {"files": str(folder / "files"), "identity": state.identity}
 
 
 def size(job: dict[str, Any]) -> int:
-    """Bytes of the mirror in job["folder"]."""
+    """Return the size in bytes of the mirror in job["folder"]."""
     folder = Path(job["folder"])
     return _load_state(folder).size or disk_usage(folder)
 
@@ -104,8 +109,11 @@ def _plan_update(
 
 
 def _possibly_replaced(files: FilesByNumber, folders: set[str]) -> FilesByNumber:
-    """Small files directly in these folders. BuildKit's clients tell of a file that took another's place, with its size and time, only
-    by the time of the folder, and nothing of the topmost one. Files of one checkout or archive often have the same time."""
+    """Return the small files directly in these directories, which may have been replaced unnoticed.
+
+    If a file is replaced by one with the same size and mtime, BuildKit clients reveal that only through the parent's mtime, and
+    they report nothing about the root directory. Files from one checkout or archive often share an mtime.
+    """
     small = (
         one for one in files.items() if one[1].size <= _MAX_RECHECK_SIZE and one[1].path.rpartition("/")[0] in folders
     )
@@ -148,7 +156,7 @@ def _save_items(folder: Path, items: dict[bytes, FileMetadata]) -> _MirrorState:
 
 
 def _has_unreliable_metadata(item: FileMetadata, now: int) -> bool:
-    """`now`: of before its content was read."""
+    """Return whether the file could change without a change in its metadata. `now` is from before its content was read."""
     return not item.stamp and (item.mtime < _MIN_REAL_MTIME or not is_timestamp_reliable(item.mtime, now))
 
 
@@ -156,7 +164,7 @@ def _clear(folder: Path) -> None:
     for name in ("state", "items"):
         (folder / name).unlink(missing_ok=True)
     if (folder / "files").exists():
-        from shutil import rmtree  # rare, and slow to import
+        from shutil import rmtree  # rarely needed and slow to import
 
         rmtree(folder / "files")
 
@@ -179,7 +187,7 @@ def _unpack_numbers(data: bytes) -> set[int]:
 
 
 def _read_chunks(source: TarSource, numbers: set[int]) -> Iterator[tuple[int, bytes]]:
-    """Until all these files have ended."""
+    """Yield (file number, data) until all these files are complete."""
     left = set(numbers)
     while left:
         number, length = CHUNK_HEADER.unpack(_read_exactly(source, CHUNK_HEADER.size))
@@ -191,7 +199,7 @@ def _read_chunks(source: TarSource, numbers: set[int]) -> Iterator[tuple[int, by
 
 
 def _to_tuples(items: Mapping[Any, FileMetadata]) -> dict[Any, tuple[Any, ...]]:
-    """As marshal takes them, which reads them much faster than their descriptions are read."""
+    """Convert to plain tuples for marshal, which loads much faster than parsing the descriptions."""
     return {key: tuple(item) for key, item in items.items()}
 
 
@@ -207,7 +215,7 @@ def _load_state(folder: Path) -> _MirrorState:
     try:
         listing, identity, size, doubted, on_top = marshal.loads((folder / "state").read_bytes())
         return _MirrorState(listing, identity, size, _from_tuples(doubted), _from_tuples(on_top))
-    except (FileNotFoundError, EOFError, ValueError, TypeError):  # none, or a part of one
+    except (FileNotFoundError, EOFError, ValueError, TypeError):  # missing or truncated
         return _MirrorState()
 
 

@@ -1,6 +1,6 @@
-"""The files of a mirror: what is removed, made and written when its items change. Runs in child processes.
+"""Removes, creates and writes a mirror's files when its listing changes. Runs in helper processes.
 
-Paths are used as they are, below the open folder `root`: items.py has seen to it that none leads through a link.
+Paths are used as is, relative to the descriptor `root`: worker/build/files/items.py has verified that none traverses a link.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 def update_tree(root: int, before: Mapping[str, FileMetadata], after: Collection[FileMetadata]) -> None:
-    """Remove what is no longer as it was, and make what needs no content. `before`: by path, each folder before what is in it."""
+    """Remove changed and deleted entries, and create those that need no content. `before` is keyed by path, parents first."""
     staying = {item.path for item in after if _can_keep(before.get(item.path), item)}
     for old in reversed([old for path, old in before.items() if path not in staying]):
         if not stat.S_ISSOCK(old.mode):
@@ -28,12 +28,12 @@ def update_tree(root: int, before: Mapping[str, FileMetadata], after: Collection
             _create_entry(root, item)
         elif (old := before[item.path]).xattrs != item.xattrs:
             for name, _ in old.xattrs:
-                with suppress(OSError):  # the system's own stay
+                with suppress(OSError):  # system attributes cannot be removed
                     os.removexattr(_proc_path(root, item), name)
 
 
 def finalize_tree(root: int, items: Collection[FileMetadata]) -> None:
-    """Once all contents are there: hard links, then the folders' times, which each new name changes."""
+    """Create hard links, then set directory metadata. Runs last, because each new entry changes its directory's mtime."""
     for item in items:
         if _is_hard_link(item):
             os.link(item.link, item.path, src_dir_fd=root, dst_dir_fd=root, follow_symlinks=False)
@@ -43,16 +43,16 @@ def finalize_tree(root: int, items: Collection[FileMetadata]) -> None:
 
 
 class ContentWriter:
-    """Writes the files `new`, and compares the files `again`, which are there. Use as a context manager.
+    """Writes the files in `new`, and compares and updates the existing files in `again`. Use it as a context manager.
 
-    `differed`: whether one of the latter was not the same. `odd`: numbers of those that had another size than the client said.
+    `content_changed` is set if an existing file differed. `size_mismatches` holds the files whose size differs from the listing.
     """
 
     def __init__(self, root: int, new: Mapping[int, FileMetadata], again: Mapping[int, FileMetadata]) -> None:
         self._root = root
         self._new = new
         self._existing = again
-        self._open_files: dict[int, tuple[int, int]] = {}  # descriptor and position
+        self._open_files: dict[int, tuple[int, int]] = {}  # descriptor and offset
         self.content_changed = False
         self.size_mismatches: set[int] = set()
 
@@ -64,7 +64,7 @@ class ContentWriter:
             os.close(file)
 
     def write_chunks(self, pieces: Iterable[tuple[int, bytes]]) -> None:
-        """A piece without data is its file's end. Those of other files are dropped."""
+        """Write (file number, data) chunks. An empty chunk ends its file, and chunks of other files are ignored."""
         for number, data in pieces:
             if (item := self._new.get(number) or self._existing.get(number)) is None:
                 continue
@@ -99,7 +99,7 @@ class ContentWriter:
 
 
 def _can_keep(old: FileMetadata | None, item: FileMetadata) -> bool:
-    """A hard link is made anew: its file may be."""
+    """Return whether the entry can stay. Hard links are always recreated, because their target may be."""
     if old is not None and stat.S_ISDIR(old.mode):
         return stat.S_ISDIR(item.mode)
     return old == item and not _is_hard_link(item)
@@ -133,8 +133,8 @@ def _set_metadata_and_close(file: int, item: FileMetadata) -> None:
 
 
 def _set_metadata(file: int | str, item: FileMetadata) -> None:
-    """Owner, extended attributes, mode and time, in the order in which none undoes another."""
-    follow = isinstance(file, int)  # a descriptor allows nothing else
+    """Set owner, extended attributes, mode and mtime, in an order in which none resets another."""
+    follow = isinstance(file, int)  # required when passing a descriptor
     os.chown(file, item.uid, item.gid, follow_symlinks=follow)
     for name, value in item.xattrs:
         os.setxattr(file, name, value, follow_symlinks=follow)

@@ -1,4 +1,4 @@
-"""`--chmod` of COPY and ADD: octal, or chmod's own words ("u=rwX,go-w"). Pure."""
+"""Parses `--chmod` of COPY and ADD, in octal or symbolic form ("u=rwX,go-w"). Does no I/O."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ ModeChange = Callable[[int, bool], int]
 
 
 def parse_mode(text: str) -> ModeChange:
-    """A function of (mode, whether it is a folder's) that gives the new mode. Raises InvalidArgument."""
+    """Return a function that maps (mode, is_directory) to the new mode. Raises InvalidArgument."""
     if re.fullmatch(r"0*[0-7]{1,4}", text):
         number = int(text, 8)
         return lambda _mode, _folder: number

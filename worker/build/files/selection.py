@@ -1,4 +1,4 @@
-"""The sources of a COPY, found in their folders, and what they are worth: a digest. Runs in child processes."""
+"""Resolves the sources of a COPY and computes their digest. Runs in helper processes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
 class ResolvedSource(NamedTuple):
-    """One source: a path in the open folder `root`. `named`: how its last part is called, `kept`: its folders with --parents."""
+    """A source under the directory descriptor `root`. `named` is its base name, and `kept` is the path preserved by --parents."""
 
     root: int
     source: SourcePath
@@ -25,12 +25,12 @@ class ResolvedSource(NamedTuple):
 
     @property
     def includes_top(self) -> bool:
-        """Of a folder only what is in it is copied, unless its name is kept."""
+        """Whether the source itself is copied. For a directory, only the contents are, unless --parents preserves its name."""
         return bool(self.kept) or not self.source.folder
 
 
 def resolve_sources(job: dict[str, Any], stack: ExitStack) -> list[ResolvedSource]:
-    """The sources of a job: {"sources": [{"root", "pattern"}], "parents"}. Raises NotFound."""
+    """Resolve a job of the form {"sources": [{"root", "pattern"}], "parents"}. Raises NotFound."""
     found = []
     for given in job["sources"]:
         root = os.open(given["root"], _DIR_FLAGS | os.O_CLOEXEC)
@@ -45,7 +45,11 @@ def resolve_sources(job: dict[str, Any], stack: ExitStack) -> list[ResolvedSourc
 
 
 def digest_sources(job: dict[str, Any]) -> dict[str, Any]:
-    """{"digest", "kind"} of the sources: names, modes, links, attributes and content count; times do not, owners only with "owners"."""
+    """Return the {"digest", "kind", "count"} of a job's sources.
+
+    The digest covers names, modes, links, extended attributes and content, but not times. It covers owners only if job["owners"]
+    is set.
+    """
     with ExitStack() as stack:
         sources = resolve_sources(job, stack)
         total = hashlib.sha256()

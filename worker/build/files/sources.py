@@ -1,7 +1,7 @@
-"""What COPY, ADD and bind mounts take from a folder: paths and patterns to entries of a tree. Runs in child processes.
+"""Resolves the paths and patterns of COPY, ADD and bind mounts to tree entries. Runs in helper processes.
 
-Names are resolved as if the folder were "/": neither ".." nor a symbolic link leads out of it. The same entries are what
-is copied and what a cache key is made of.
+Names are resolved as if the directory were "/", so neither ".." nor a symbolic link can escape it. The same entries are used for
+copying and for the cache key.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
 class SourcePath(NamedTuple):
-    """One thing to take: its path in the folder, as it was named (a link at its end is followed), and whether it is a folder."""
+    """A path to copy, as it was named (a final link is followed), and whether it is a directory."""
 
     path: str
     folder: bool
 
 
 def find_sources(root: int, pattern: str, *, deep: bool = False) -> list[SourcePath]:
-    """What a source names; a pattern may name nothing. Raises NotFound where a plain path is not there.
+    """Return the paths that match. A glob may match nothing, but a missing literal path raises NotFound.
 
-    `deep`: "**" means any number of folders.
+    With `deep`, "**" matches any number of directories.
     """
     path = "/".join(_normalize_parts(pattern))
     if not re.search(r"[*?\[\\]", path):
@@ -43,7 +43,7 @@ def find_sources(root: int, pattern: str, *, deep: bool = False) -> list[SourceP
 
 
 def _normalize_parts(path: str) -> list[str]:
-    """Parts of a path; ".." stops at the top."""
+    """Split a path into normalized components. ".." stops at the root."""
     parts: list[str] = []
     for part in path.split("/"):
         if part == "..":
@@ -93,7 +93,7 @@ def _compile_matcher(pattern: str) -> Callable[[str], Sequence[int]]:
 
 
 class SourceTree:
-    """Entries below `source` with names that begin with `name`. `excluded` names paths relative to the source's folder."""
+    """Walks `source` and yields tar entries prefixed with `name`. `excluded` matches paths relative to the source."""
 
     def __init__(self, root: int, source: SourcePath, name: str, excluded: IgnoreMatcher | None = None) -> None:
         self._root = root
@@ -103,7 +103,7 @@ class SourceTree:
         self._hard_links: dict[tuple[int, int], str] = {}
 
     def entries(self, *, top: bool = True) -> Iterator[tuple[TarEntry, DataReader]]:
-        """Parents first, by name. Without `top` a folder's own entry is left out."""
+        """Yield entries sorted by name, parents first. Without `top`, the source directory's own entry is omitted."""
         if not self._source.folder:
             yield from self._walk_file()
             return

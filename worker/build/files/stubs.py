@@ -1,7 +1,4 @@
-"""Mount points for RUN: made where the root file system lacks them, and taken away afterwards where nothing came into them.
-
-Runs in child processes.
-"""
+"""Creates missing mount points for RUN, and removes them afterward if they are still empty. Runs in helper processes."""
 
 from __future__ import annotations
 
@@ -16,7 +13,7 @@ _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
 def create_mount_points(job: dict[str, Any]) -> list[str]:
-    """Make job["targets"] ([path, whether a folder]) below job["root"]; the paths that were not there, in the order they were made."""
+    """Create job["targets"], as [path, is_directory] pairs, under job["root"]. Return the created paths in order."""
     made: list[str] = []
     root = os.open(job["root"], _DIR_FLAGS | os.O_CLOEXEC)
     try:
@@ -47,11 +44,11 @@ def _create_path(root: int, path: str, folder: bool, made: list[str]) -> None:
 
 
 def remove_mount_points(job: dict[str, Any]) -> None:
-    """Remove job["made"] below job["root"], the last first; what is not empty stays."""
+    """Remove job["made"] under job["root"] in reverse order, keeping anything that is not empty."""
     root = os.open(job["root"], _DIR_FLAGS | os.O_CLOEXEC)
     try:
         for path in reversed(job["made"]):
-            with suppress(OSError):  # the command removed or filled it itself
+            with suppress(OSError):  # the command removed or populated it
                 _remove_if_empty(root, path)
     finally:
         os.close(root)

@@ -1,4 +1,4 @@
-"""Where files go in a root file system: what is there already, what must be made above it, and whose it will be."""
+"""Resolves a destination in a root file system: whether it exists, which parents are missing, and its owner."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
 class CopyTarget:
-    """Where a COPY goes: a path in the root file system `root` (a descriptor), with the links above it followed."""
+    """The destination of a COPY under the descriptor `root`, with links in its parent path resolved."""
 
     def __init__(self, root: int, path: str, *, folder: bool) -> None:
         self._root = root
@@ -47,7 +47,7 @@ class CopyTarget:
             os.close(file)
 
     def missing_directories(self, path: str, owner: tuple[int, int]) -> Iterator[tuple[TarEntry, DataReader]]:
-        """Entries of the folders down to `path` that are not there yet."""
+        """Yield entries for the missing directories down to `path`."""
         parts = [part for part in path.split("/") if part]
         for depth in range(1, len(parts) + 1):
             above = "/".join(parts[:depth])
@@ -56,9 +56,9 @@ class CopyTarget:
 
 
 def resolve_owner(root: Path, text: str) -> tuple[int, int] | None:
-    """ "user[:group]" by the root file system's own files; a number alone is the group's too. None where nothing is given.
+    """Resolve "user[:group]" with the root file system's passwd and group files. Return None for empty text.
 
-    A name that these files lack is root's, as BuildKit has it.
+    A bare number is also used as the group. An unknown name resolves to root, as in BuildKit.
     """
     if not text:
         return None
@@ -74,12 +74,12 @@ def _lookup_or_root(root: Path, text: str) -> ContainerUser:
         return resolve_user(root, text)
     except InvalidArgument:
         if text.rpartition(":")[2].isdigit():
-            raise  # no number of a user
+            raise  # an invalid numeric id
         return resolve_user(root, "0:0")
 
 
 def create_workdir(job: dict[str, Any]) -> bool:
-    """WORKDIR: make job["target"] with the folders above it; False where it is there. A user owns what is made for it."""
+    """Create job["target"] and its parents for WORKDIR, owned by job["owner"]. Return False if it already exists."""
     with ExitStack() as stack:
         root = os.open(job["root"], _DIR_FLAGS | os.O_CLOEXEC)
         stack.callback(os.close, root)

@@ -1,1 +1,5 @@
-"""From a container's record to the bundle that the OCI runtime runs."""
+"""Builds the OCI bundle for a container start from the container's record.
+
+worker/engine/bundle/preparation.py drives the steps. The other modules produce the parts of config.json: process, limits, mounts
+and user namespace.
+"""

@@ -1,4 +1,4 @@
-"""The OCI bundle: config.json of one start, from the container's record and what was prepared for it."""
+"""Builds the config.json of one start from the container's record and the resources prepared for it."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def build_oci_config(
     namespaces: list[dict[str, Any]],
     cgroup: str,
 ) -> dict[str, Any]:
-    """config.json without seccomp. Raises InvalidArgument where user, group or a device is not there."""
+    """Return config.json without the seccomp section. Raises InvalidArgument if a user, group or device does not exist."""
     config, host = container.config, container.host
     security = parse_security(host)
     nodes, rules = oci_devices(host)
@@ -57,7 +57,7 @@ def _build_process(container: Container, hostname: str, rootfs: Path, security: 
     config, host = container.config, container.host
     identity = resolve_user(rootfs, config.user, host.group_add or ())
     granted = capabilities.resolve_capabilities(host.cap_add, host.cap_drop, host.privileged)
-    # Of a user other than root only what a program's file capabilities grant is left: with no-new-privileges these need the sets.
+    # A non-root user keeps only file capabilities. With no-new-privileges, those must already be in these sets.
     sets = dict.fromkeys(("bounding", "permitted", "effective"), granted)
     arguments = [INIT_MOUNT_PATH, "--", *container.record.command] if host.init else container.record.command
     process: dict[str, Any] = {
@@ -81,7 +81,7 @@ def _build_process(container: Container, hostname: str, rootfs: Path, security: 
 
 
 def _build_sysctls(host: HostConfig, namespaces: list[dict[str, Any]], domainname: str) -> dict[str, str]:
-    """The user's, Docker's two for unprivileged ports and pings in an own network namespace, and the NIS domain."""
+    """Return the user's sysctls, the NIS domain and, in a private network namespace, Docker's defaults for unprivileged ports and ping."""
     defaults: dict[str, str] = {}
     if host.network_mode != "host" and not host.network_mode.startswith("container:"):
         defaults = {"net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": "0 2147483647"}
@@ -91,6 +91,6 @@ def _build_sysctls(host: HostConfig, namespaces: list[dict[str, Any]], domainnam
 
 
 def _root_propagation(container: Container) -> str:
-    """Shared and slave mounts need a root that lets events through."""
+    """Return the propagation mode of the root mount, which must allow any shared or slave mounts under it."""
     wanted = {point.propagation.removeprefix("r") for point in container.record.mounts}
     return "rshared" if "shared" in wanted else "rslave" if "slave" in wanted else "rprivate"

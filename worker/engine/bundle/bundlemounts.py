@@ -1,4 +1,4 @@
-"""Mounts of the host's beside a container's bundle: its shared /dev/shm, and sub-paths of volumes while it is created."""
+"""Manages the host mounts in a bundle directory: the shareable /dev/shm, and volume subpaths during container creation."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ _SHM_DIR, _SUBPATHS_DIR = "shm", "subpaths"
 
 
 def shared_memory_path(bundle: Path) -> Path:
-    """Where the /dev/shm lies that a container shares with others (`--ipc shareable`)."""
+    """Return the host path of the /dev/shm that a container shares with others (`--ipc shareable`)."""
     return bundle / _SHM_DIR
 
 
 def mount_shared_memory(bundle: Path, size: int, label: str) -> Path:
-    """`size` in bytes; `label` is SELinux's."""
+    """Mount the shareable /dev/shm with `size` bytes and the SELinux `label`, and return its path."""
     path = shared_memory_path(bundle)
     path.mkdir(parents=True, exist_ok=True)
     mount(
@@ -44,7 +44,7 @@ def mount_shared_memory(bundle: Path, size: int, label: str) -> Path:
 
 
 def bind_mount_fd(bundle: Path, name: int | str, fd: int) -> Path:
-    """Give what `fd` (a folder or a file) has open a path of its own: a runtime in another namespace cannot use descriptors."""
+    """Bind-mount the open file or directory `fd` in the bundle, because a runtime in another namespace needs a path."""
     path = bundle / _SUBPATHS_DIR / str(name)
     path.parent.mkdir(parents=True, exist_ok=True)
     if stat.S_ISDIR(os.fstat(fd).st_mode):
@@ -56,7 +56,7 @@ def bind_mount_fd(bundle: Path, name: int | str, fd: int) -> Path:
 
 
 def attach_mount(bundle: Path, name: str, made: int) -> Path:
-    """Put a new mount (a descriptor, which is closed) beside the sub-paths."""
+    """Attach the detached mount `made` next to the subpaths, close its descriptor and return its path."""
     path = bundle / _SUBPATHS_DIR / name
     path.parent.mkdir(parents=True, exist_ok=True)
     if stat.S_ISDIR(os.fstat(made).st_mode):
@@ -68,14 +68,14 @@ def attach_mount(bundle: Path, name: str, made: int) -> Path:
 
 
 def unmount_subpaths(bundle: Path) -> None:
-    """Idempotent. A created container keeps what it has of them."""
+    """Unmount the subpaths on the host. A created container keeps its own mounts of them. Idempotent."""
     with suppress(FileNotFoundError):
         for path in (bundle / _SUBPATHS_DIR).iterdir():
             _unmount(path)
 
 
 def unmount_all(bundle: Path) -> None:
-    """Idempotent. Those who joined a shared /dev/shm keep it until they end."""
+    """Unmount everything in the bundle. Containers that joined its /dev/shm keep it until they exit. Idempotent."""
     _unmount(shared_memory_path(bundle))
     unmount_subpaths(bundle)
 

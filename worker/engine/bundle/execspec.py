@@ -1,4 +1,4 @@
-"""The OCI process of an exec: the container's own process, with what the exec asks for in place of its parts."""
+"""Builds the OCI process of an exec: the container's own process, overridden by the exec's options."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from worker.runtime import capabilities, users
 
 
 class ExecRequest(EngineSpec, frozen=True, kw_only=True):
-    """The body of POST /containers/{id}/exec."""
+    """Holds the body of POST /containers/{id}/exec."""
 
     attach_stdin: bool = False
     attach_stdout: bool = False
@@ -27,12 +27,12 @@ class ExecRequest(EngineSpec, frozen=True, kw_only=True):
     privileged: bool = False
     user: str = ""
     working_dir: str = ""
-    detach: bool = False  # some clients send it here as well; it is start's to decide
-    container: str = ""  # and this, which the path has named
+    detach: bool = False  # ignored: some clients send it here, but the start request decides
+    container: str = ""  # ignored: the URL path names the container
 
 
 def build_exec_process(container: Container, wish: ExecRequest) -> dict[str, Any]:
-    """OCI's process object for `wish` in the running container. Raises InvalidArgument for an unknown user."""
+    """Return the OCI process object for an exec in a running container. Raises InvalidArgument for an unknown user."""
     own = json.loads((container.bundle / "config.json").read_bytes())["process"]
     identity = resolve_exec_user(container, wish)
     result = {field: own[field] for field in own if field not in ("consoleSize", "args")}
@@ -50,7 +50,7 @@ def build_exec_process(container: Container, wish: ExecRequest) -> dict[str, Any
 
 
 def resolve_exec_user(container: Container, wish: ExecRequest) -> users.ContainerUser | None:
-    """None where the exec runs as the container's own user. Raises InvalidArgument for an unknown user or group."""
+    """Return the exec's user, or None if it runs as the container's. Raises InvalidArgument for an unknown user or group."""
     if not wish.user:
         return None
     return users.resolve_user(Path(f"/proc/{container.pid}/root"), wish.user, container.host.group_add or ())
@@ -65,7 +65,7 @@ def _check_working_dir(path: str) -> str:
 def _exec_environment(
     container: Container, own: Iterable[str], wish: ExecRequest, identity: users.ContainerUser | None
 ) -> list[str]:
-    """The container's variables; HOME is the exec's user's unless the user set it, TERM comes with a terminal."""
+    """Return the exec's environment. Unless set explicitly, HOME follows the exec's user and TERM is present only with a terminal."""
     given = {entry.partition("=")[0] for entry in container.config.env}
     variables = dict(_split_env(own))
     if identity is not None and "HOME" not in given:

@@ -1,4 +1,4 @@
-"""Checked limits in OCI's words: linux.resources of a bundle, and of an update to a running container."""
+"""Converts validated resource limits to OCI's linux.resources, for a new bundle or for updating a running container."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _CPU_PERIOD = 100_000  # microseconds
 
 
 def oci_resources(resources: Resources, *, changing: bool = False) -> dict[str, Any]:
-    """Only what is set; `changing`: for a container that runs. The device rules are devices.py's."""
+    """Return only the limits that are set. Pass `changing` for an update. Device rules come from worker/engine/spec/devices.py."""
     found = {
         "memory": _memory_limits(resources),
         "cpu": _cpu_limits(resources, changing=changing),
@@ -38,7 +38,7 @@ def _memory_limits(resources: Resources) -> dict[str, Any]:
 
 
 def _cpu_limits(resources: Resources, *, changing: bool) -> dict[str, Any]:
-    """No quota is left out for a new container; an update has to say it."""
+    """Return the CPU limits. An unlimited quota is omitted for a new container and explicit in an update."""
     quota, period = resources.cpu_quota if changing else max(0, resources.cpu_quota), resources.cpu_period
     if resources.nano_cpus:
         quota, period = resources.nano_cpus * _CPU_PERIOD // 1_000_000_000, _CPU_PERIOD
@@ -55,7 +55,7 @@ def _cpu_limits(resources: Resources, *, changing: bool) -> dict[str, Any]:
 
 
 def _pids_limit(resources: Resources, *, changing: bool) -> dict[str, Any]:
-    """Unlimited is left out for a new container, and -1 in an update."""
+    """Return the pids limit. Unlimited is omitted for a new container and -1 in an update."""
     limit = resources.pids_limit
     if limit is None or (limit <= 0 and not changing):
         return {}

@@ -1,4 +1,4 @@
-"""Mounts of a start in OCI's words. Opens volumes' sub-paths so that no symbolic link inside a volume leads out of it."""
+"""Builds the OCI mounts for a start. Volume subpaths are opened so that symlinks cannot escape the volume."""
 
 from __future__ import annotations
 
@@ -26,17 +26,18 @@ from worker.runtime.init import INIT_MOUNT_PATH, find_init_binary
 from worker.runtime.syscalls import open_beneath
 from worker.volumes.base import Volumes
 
+# propagation mode → mountinfo optional fields, one of which the source must have
 _REQUIRED_MOUNTINFO_FIELDS = {
     "shared": ("shared:",),
     "slave": ("shared:", "master:"),
-}  # optional fields of mountinfo, one of which is needed
+}
 _RESTRICTED_OPTIONS = ["nosuid", "noexec", "nodev"]
 
 
 class MountPlan:
-    """The mounts of one start. Keep it open until the runtime has created the container: it holds sub-paths mounted.
+    """Prepares the mounts of one start. Keep it open until the container is created, because it holds subpaths mounted.
 
-    `root`: the machine's user and group that the container's root is.
+    `root` is the host uid and gid that the container's root maps to.
     """
 
     def __init__(
@@ -54,16 +55,19 @@ class MountPlan:
         bundlemounts.unmount_subpaths(self._container.bundle)
 
     async def prepare_mounts(self, shm: Path | None, files: list[dict[str, Any]]) -> list[dict[str, Any]]:
-        """System mounts, then `files` and the container's own, parents first; the container's own win.
+        """Return the system mounts, then `files` and the container's mounts, parents first.
 
-        `shm` is a folder of the host in place of a new /dev/shm.
+        The container's mounts take precedence.
+
+        `shm` is a host directory to use instead of a new /dev/shm.
         """
         own = [
             await self._prepare_mount(point)
             for point in (*self._container.record.mounts, *self._container.record.files)
         ]
         await self._relabel([mount["source"] for mount in own[len(self._container.record.mounts) :]], shared=False)
-        await self._relabel([mount["source"] for mount in files], shared=True)  # others may be in the same network
+        # other containers may share the network namespace
+        await self._relabel([mount["source"] for mount in files], shared=True)
         taken = {mount["destination"] for mount in own}
         system = [mount for mount in system_mounts(self._container.host, shm) if mount["destination"] not in taken]
         own += [mount for mount in files if mount["destination"] not in taken]
@@ -93,7 +97,7 @@ class MountPlan:
         return _bind_mount(source, point.destination, _bind_options(point), recursive=point.recursive)
 
     async def _relabel(self, sources: Sequence[str], *, shared: bool) -> None:
-        """SELinux's label of this container's files, or of all containers', where it is in use."""
+        """Give `sources` this container's SELinux file label, or the shared one, if SELinux is in use."""
         if label := self._container.record.mount_label:
             for source in sources:
                 await asyncio.to_thread(selinux.relabel, source, label, shared=shared)
@@ -134,14 +138,14 @@ def _prepare_bind_source(point: MountPoint, owner: tuple[int, int]) -> str:
 def _bind_options(point: MountPoint) -> list[str]:
     propagation = point.propagation or "rprivate"
     if not point.recursive:
-        # A recursive propagation makes crun bind what is mounted below, too.
+        # With recursive propagation, crun would also bind the submounts.
         return [propagation.removeprefix("r"), "rw" if point.rw else "ro"]
     if point.rw:
         return [propagation, "rw"]
     recursive = point.recursive_read_only == "force" or (
         point.recursive_read_only != "off" and propagation == "rprivate"
     )
-    # On a file "rro" says nothing more than "ro", and crun refuses it.
+    # On a file, "rro" adds nothing to "ro", and crun rejects it.
     folder = point.type == "bind" and os.path.isdir(point.source)
     return [propagation, "ro", *(["rro"] if recursive and folder else [])]
 
@@ -152,7 +156,7 @@ def _bind_mount(source: str, destination: str, options: list[str], *, recursive:
 
 
 def system_mounts(host: HostConfig, shm: Path | None) -> list[dict[str, Any]]:
-    """What every container has, as Docker mounts it."""
+    """Return the mounts that every container has, as in Docker."""
     access = "rw" if host.privileged else "ro"
     groups = "rw" if parse_security(host).writable_cgroups else access
     mounts = [
@@ -166,7 +170,7 @@ def system_mounts(host: HostConfig, shm: Path | None) -> list[dict[str, Any]]:
 
 
 def _ipc_mounts(host: HostConfig, shm: Path | None) -> list[dict[str, Any]]:
-    """The message queues shown are those of the IPC namespace, whosever it is."""
+    """Return the /dev/mqueue and /dev/shm mounts. /dev/mqueue shows the queues of whichever IPC namespace the container is in."""
     queue = _fs_mount("/dev/mqueue", "mqueue", _RESTRICTED_OPTIONS)
     if host.ipc_mode == "none":
         return [queue]
@@ -183,12 +187,15 @@ def _fs_mount(destination: str, kind: str, options: list[str]) -> dict[str, Any]
 
 
 def with_default_propagation(point: MountPoint, root: Path) -> MountPoint:
-    """A bind whose user chose no propagation gets one. As in Docker, one that holds the daemon's `root` folder or lies in it (-v /:/host)
-    follows the host's later mounts and unmounts, where they can propagate."""
+    """Give a bind mount its default propagation mode if the user chose none.
+
+    As in Docker, a source that contains or is inside the daemon's `root` directory (-v /:/host) gets rslave if the host allows
+    it, so that it follows later mounts and unmounts.
+    """
     if point.type != "bind" or point.propagation:
         return point
     if root.is_relative_to(point.source) or Path(point.source).is_relative_to(root):
-        deep = "" if point.rw else point.recursive_read_only or "force"  # as with a private mount
+        deep = "" if point.rw else point.recursive_read_only or "force"  # as for a private mount
         following = msgspec.structs.replace(point, propagation="rslave", recursive_read_only=deep)
         with suppress(InvalidArgument):
             check_propagation(following)
@@ -197,7 +204,7 @@ def with_default_propagation(point: MountPoint, root: Path) -> MountPoint:
 
 
 def check_propagation(point: MountPoint) -> None:
-    """Raises InvalidArgument, in Docker's words, where nothing could ever propagate."""
+    """Raise InvalidArgument, with Docker's message, if the source's mount cannot provide the requested propagation."""
     needed = _REQUIRED_MOUNTINFO_FIELDS.get(point.propagation.removeprefix("r"))
     if needed is None:
         return
@@ -208,7 +215,7 @@ def check_propagation(point: MountPoint) -> None:
 
 
 def find_containing_mount(path: str, mountinfo: str) -> tuple[str, list[str]]:
-    """The mount point that `path` lies on, and its optional fields. Of several at one place the last lies on top."""
+    """Return the mount point that contains `path` and its optional fields. Of stacked mounts, the last one is on top."""
     found: tuple[str, list[str]] = ("/", [])
     for line in mountinfo.splitlines():
         fields = line.split(" ")

@@ -1,4 +1,4 @@
-"""The bundle of a container whose users are others than the machine's (worker/node/users.py)."""
+"""Adapts a bundle for a container that runs in a remapped user namespace (see worker/node/users.py)."""
 
 from __future__ import annotations
 
@@ -25,24 +25,23 @@ def apply_user_namespace(
     users: UserNamespace | None,
     points: Iterable[MountPoint] = (),
 ) -> Iterator[None]:
-    """Make the spec that of such a container, for as long as the runtime creates it. Not for one that has the machine's users."""
+    """Add the user namespace and ID-mapped mounts to `spec`. Create the container inside the block. Does nothing if `users` is None."""
     if users is None:
         yield
         return
     spec["linux"]["namespaces"].append({"type": "user", "path": str(users.namespace_path)})
-    for kind, begin in zip(
-        ("uid", "gid"), users.ids or (), strict=False
-    ):  # what the namespace has; runc wants to be told
+    # the namespace already has these mappings, but runc requires them
+    for kind, begin in zip(("uid", "gid"), users.ids or (), strict=False):
         spec["linux"][f"{kind}Mappings"] = [{"containerID": 0, "hostID": begin, "size": SUBID_COUNT}]
     sysctls = spec["linux"]["sysctl"]
     if sysctls.get(_PING_GROUP_RANGE) == "0 2147483647":
-        sysctls[_PING_GROUP_RANGE] = f"0 {SUBID_COUNT - 1}"  # more groups it does not have
+        sysctls[_PING_GROUP_RANGE] = f"0 {SUBID_COUNT - 1}"  # the highest mapped group
     ours = (f"{settings.root}/", f"{settings.state}/")
-    # A mounted image is translated by its layers. Newer kernels would do it once more, and all its files would be nobody's.
+    # Image mounts are already ID-mapped in their layers. Newer kernels would map them twice, leaving all files unowned.
     images = {point.destination for point in points if point.type == "image"}
     for number, mount in enumerate(spec["mounts"]):
         if mount["type"] == "bind" and mount["source"].startswith(ours) and mount["destination"] not in images:
-            with suppress(OSError):  # a volume on a file system that cannot translate: its ids are what they are
+            with suppress(OSError):  # the volume's file system has no ID-mapped mounts: use its IDs unchanged
                 made = users.open_idmapped_mount(mount["source"], recursive=True)
                 mount["source"] = str(bundlemounts.attach_mount(bundle, f"users-{number}", made))
     try:
@@ -53,7 +52,7 @@ def apply_user_namespace(
 
 
 def _expose_rootfs(bundle: Path, rootfs: str, settings: Settings, users: UserNamespace) -> Path:
-    """The root file system where its users may walk to it, and no others: below the root folder they may not."""
+    """Bind-mount the rootfs at a path that only the remapped users can traverse. They have no access to the daemon's root directory."""
     root = os.open(rootfs, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         path = bundlemounts.bind_mount_fd(bundle, "rootfs", root)

@@ -1,4 +1,4 @@
-"""What a start needs before the runtime can create the container: root file system, sandbox, volumes, bundle."""
+"""Prepares the root file system, sandbox, volumes and bundle for a start, and creates the container in the runtime."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ from worker.runtime.process import chown_pipes
 
 
 async def create_run(parts: ContainerDeps, container: Container) -> int:
-    """Prepare everything and create the container at the runtime; the pid of its process, which waits to be started.
+    """Prepare a run and create it in the runtime. Return the pid of its process, which is not started yet.
 
-    What was prepared when it fails is the caller's to clean up.
+    On failure, the caller cleans up whatever was prepared.
     """
     linked = links.link_environment(container, parts)
     users = parts.users if parts.users.is_remapped(container.host) else None
@@ -51,10 +51,10 @@ async def create_run(parts: ContainerDeps, container: Container) -> int:
         spec["process"]["env"] = merge_env(linked, spec["process"]["env"])
         if profile := spec["process"].get("apparmorProfile"):
             await apparmor.ensure_profile_loaded(profile)
-        # One that was there when the container was created may be gone: then it is the daemon's own.
+        # Fall back to the default runtime if the requested one has been uninstalled.
         runtime = container.host.runtime if has_runtime(parts.settings, container.host.runtime) else ""
         await _add_seccomp(parts, container, spec, runtime)
-        check_userns_compatible(container.host, parts.settings)  # it may be older than the setting
+        check_userns_compatible(container.host, parts.settings)  # the container may predate --userns-remap
         with otherusers.apply_user_namespace(spec, container.bundle, parts.settings, users, container.record.mounts):
             write_file(container.bundle / "config.json", msgspec.json.encode(spec), durable=False)
             pid = await parts.runtime.create(_build_launch_spec(container, runtime, spec))
@@ -64,13 +64,13 @@ async def create_run(parts: ContainerDeps, container: Container) -> int:
 
 
 def _hostname(parts: ContainerDeps, container: Container, sandbox: Sandbox) -> str:
-    """The container's own, that of the container whose network it shares, or the host's."""
+    """Return the hostname of the container that owns the sandbox, or the host's if it has none."""
     owner = parts.index.find(sandbox.container_id) or container
     return owner.config.hostname or platform.node()
 
 
 def _prepare_shared_memory(parts: ContainerDeps, container: Container) -> Path | None:
-    """The host's folder that is the container's /dev/shm, where it shares one."""
+    """Return the host directory to mount as /dev/shm, or None if the container does not share it."""
     if donor := ipc_donor(parts.index, container.host):
         return bundlemounts.shared_memory_path(donor.bundle)
     if container.host.ipc_mode == "shareable":

@@ -1,1 +1,1 @@
-"""A container as an object: its record, its place on disk, the index of all."""
+"""Defines the container data model: the immutable record and state, their storage on disk, and the in-memory index."""

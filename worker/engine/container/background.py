@@ -1,7 +1,7 @@
-"""Work that goes on behind requests: waiting for containers' ends, restarts, health checks. All of it in one TaskGroup.
+"""Runs the engine's background tasks (exit watchers, restarts, health checks) in one TaskGroup.
 
-`spawn` works before `run()` is there, too: what recovery finds is started as soon as the daemon runs. An error that a
-container can cause is logged with its name; any other one ends `run()`, and with it the daemon.
+Tasks spawned before `run()`, as during recovery, are queued until it starts. A ShoalError or OSError is logged with the task's
+name. Any other exception ends `run()`, and with it the daemon.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class BackgroundTasks:
             self._group.create_task(_run_logging_errors(name, work), name=name)
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Run until canceled."""
         async with asyncio.TaskGroup() as group:
             self._group = group
             queue, self._pending = self._pending, []
@@ -41,7 +41,7 @@ class BackgroundTasks:
                 self._group = None
 
     def close(self) -> None:
-        """Forget what never got to run."""
+        """Discard the tasks that never started."""
         queue, self._pending = self._pending, []
         for _, work in queue:
             work.close()

@@ -1,4 +1,4 @@
-"""One container in memory: its record and state, and what waits for it. What happens to it is lifecycle's modules' work."""
+"""Holds one container in memory: its record, state and waiters. worker/engine/lifecycle performs the transitions."""
 
 from __future__ import annotations
 
@@ -19,22 +19,22 @@ from worker.engine.container.signals import AttachWaiters, RecurringEvent
 
 log = structlog.get_logger()
 
-RESTART_BACKOFF = 0.1, 60.0  # seconds of pause before a restart: at first, at most
+RESTART_BACKOFF = 0.1, 60.0  # seconds: initial, maximum
 SERVICE_LABEL = "com.docker.swarm.service.id"
 SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
-TASK_LABEL = "com.docker.swarm.task.id"  # by which Docker's clients, and a new daemon, find a task's container
+TASK_LABEL = "com.docker.swarm.task.id"  # lets Docker clients and a restarted daemon find a task's container
 
 
 class Container:
-    """Changes go through `set_state` and `set_record`, which keep the disk in step.
+    """Represents one container. Change it through `set_state` and `set_record`, which also write to disk.
 
-    `lock` is held while the container changes hands: start, the end of a run, removal. `ended` fires when a run is over and
-    cleaned up, `removed` when the container is gone. `active` lasts from a start until that run is cleaned up, and so does the
-    state of a run. `no_restart` ends a restart policy's work until the next start by a user; `backoff` has its pauses.
-    `cached_summary` holds what a list shows of record and state.
+    `lock` is held during a start, the cleanup after a run, and removal. `active`, like the running state, lasts from a start
+    until that run is cleaned up; `ended` then fires. `removed` fires after removal. `restart_suppressed` disables the restart
+    policy until a user starts the container again, and `backoff` holds the policy's delays. `cached_summary` caches the
+    container's entry in listings.
 
-    A user's restart ends one run and begins the next, and nothing else: the container goes on, and with it whatever is more than a run's,
-    as its task, that task's log, and `--rm`. They all ask `goes_on`, or follow `runs`. `last_run`: no restart goes on with it any more.
+    A restart by a user ends one run and begins the next without ending the container. Whatever outlives a run (the task, its log,
+    `--rm`) therefore checks `is_alive` or iterates over `iter_runs`. `is_final_run` prevents any further start.
     """
 
     def __init__(self, record: ContainerRecord, state: ContainerState, disk: ContainerStore) -> None:
@@ -54,9 +54,10 @@ class Container:
         self.backoff = Backoff(*RESTART_BACKOFF)
         self.is_final_run = False
         self.frozen_until = 0.0
-        self._user_restarts = 0  # by users, under way
-        self._state_changed: RecurringEvent[None] = RecurringEvent()  # another run, or none any more
-        self.log_forward_lock = asyncio.Lock()  # held while lines of a run go to a log server
+        self._user_restarts = 0  # user restarts in progress
+        # fires on state changes and when a user restart finishes
+        self._state_changed: RecurringEvent[None] = RecurringEvent()
+        self.log_forward_lock = asyncio.Lock()  # held while a run's lines are forwarded to a log server
         self.log_forward_abandoned = asyncio.Event()
         self.cached_summary: dict[str, Any] | None = None
 
@@ -70,7 +71,7 @@ class Container:
 
     @property
     def config(self) -> ContainerConfig:
-        """The user's config merged with the image's."""
+        """Return the user's config merged with the image's."""
         return self.record.config
 
     @property
@@ -83,7 +84,7 @@ class Container:
 
     @property
     def running(self) -> bool:
-        """It has processes, be they paused."""
+        """Return whether the container has processes, even if they are paused."""
         return self.state.status in ("running", "paused")
 
     @property
@@ -92,17 +93,17 @@ class Container:
 
     @property
     def is_alive(self) -> bool:
-        """It runs, or a user's restart that is under way will start it again."""
+        """Return whether the container is running, or a user restart in progress will start it again."""
         return self.running or self._user_restarts > 0
 
     @property
     def is_finished(self) -> bool:
-        """A task has ended with its container, and never starts again."""
+        """Return whether the container can never start again, as when its task has ended."""
         return self.is_final_run or (TASK_LABEL in self.labels and self.state.status == "exited" and not self.is_alive)
 
     @contextmanager
     def user_restart(self) -> Iterator[None]:
-        """For as long as a user's restart takes."""
+        """Mark a user restart as in progress for the duration of the block."""
         self._user_restarts += 1
         try:
             yield
@@ -111,7 +112,7 @@ class Container:
             self._state_changed.fire(None)
 
     async def iter_runs(self) -> AsyncGenerator[None, None]:
-        """The present run or the last one, then each that a restart lets follow; ends with the container's end."""
+        """Yield for the current or most recent run, then for each run after a restart, until the container stays stopped."""
         while True:
             began = self.state.started_at
             yield
@@ -122,17 +123,17 @@ class Container:
 
     @property
     def restarting(self) -> bool:
-        """Its restart policy will start it again."""
+        """Return whether the restart policy is about to start the container again."""
         return self.state.status == "restarting"
 
     @property
     def pid(self) -> int:
-        """The first process's id on the host, 0 where none runs."""
+        """Return the host pid of the main process, or 0 if it is not running."""
         return self.state.pid
 
     @property
     def event_attributes(self) -> dict[str, str]:
-        """What every event about the container carries."""
+        """Return the attributes that every event about this container carries."""
         return {**self.labels, "image": self.record.image, "name": self.name}
 
     def set_state(self, **changes: Any) -> None:
@@ -142,14 +143,14 @@ class Container:
         self._state_changed.fire(None)
 
     def save_pending_state(self, **changes: Any) -> None:
-        """What the state is about to become, for a daemon that comes after a sudden end of this one."""
+        """Write an upcoming state to disk only, so that it survives a daemon crash."""
         self._save_state(self.state_with(**changes))
 
     def state_with(self, **changes: Any) -> ContainerState:
         return msgspec.structs.replace(self.state, **changes)
 
     def record_health(self, health: Health) -> None:
-        """Only a change of the status is worth a write."""
+        """Update the health, writing to disk only if the status has changed."""
         changed = self.state.health is None or self.state.health.status != health.status
         self.state = self.state_with(health=health)
         if changed:
@@ -157,7 +158,7 @@ class Container:
             self._save_state(self.state)
 
     def _save_state(self, state: ContainerState) -> None:
-        """A full disk must not hold up what has happened: a new daemon finds most of it by looking."""
+        """Save the state, only logging failures: a full disk must not block a transition, and recovery can rediscover most of it."""
         try:
             self._store.save_state(self.id, state)
         except OSError as error:

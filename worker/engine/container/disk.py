@@ -1,13 +1,12 @@
-"""Containers on disk: one folder each below the root folder, its record durable, its state only as durable as the machine.
+"""Stores each container in its own directory under the daemon's root. Records are synced to disk; states are not.
 
-The record's file name says how far the container came:
-
-    draft.json         half created: to be undone, with its anonymous volumes
+The record's file name shows the container's phase:
+    draft.json         being created: roll back, including its anonymous volumes
     container.json     exists
-    removing.json      half removed: to be finished, its volumes stay
-    removing-all.json  half removed: to be finished, with its anonymous volumes
+    removing.json      being removed: finish, keeping its volumes
+    removing-all.json  being removed: finish, including its anonymous volumes
 
-A power cut may take the latest state.json with it, never a record: after one, nothing runs any more anyway.
+A power failure can lose the latest state.json but never a record. That is acceptable, since no container is running afterward.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ log = structlog.get_logger()
 
 
 class IncompleteContainer(NamedTuple):
-    """What is left of a container that half exists; no record where only folders are. `volumes`: anonymous ones go, too."""
+    """Describes a partly created or removed container. `record` is None if none is readable; `volumes` also removes anonymous volumes."""
 
     id: str
     record: ContainerRecord | None = None
@@ -44,7 +43,7 @@ class IncompleteContainer(NamedTuple):
 
 
 class ContainerStore:
-    """The folders of all containers: `root/containers/<id>` is durable, `state/containers/<id>` (the bundle) is not."""
+    """Manages the container directories: `root/containers/<id>` is durable, and `state/containers/<id>` (the bundle) is not."""
 
     def __init__(self, settings: Settings) -> None:
         self._containers_dir = settings.root / "containers"
@@ -64,13 +63,13 @@ class ContainerStore:
         return self._containers_dir / id / f"{id}-json.log"
 
     def save_draft(self, record: ContainerRecord) -> None:
-        """Note what is about to be created, before anything of it is."""
+        """Write the record before any resource is created, so that recovery can roll the creation back."""
         folder = self.container_dir(record.id)
         folder.mkdir(mode=0o710)
         write_file(folder / _DRAFT_FILE, msgspec.json.encode(record), durable=False)
 
     async def commit(self, id: str) -> None:
-        """From now on the container exists, whatever happens."""
+        """Durably mark the container as created."""
         await asyncio.to_thread(self._commit, self.container_dir(id))
 
     def _commit(self, folder: Path) -> None:
@@ -90,7 +89,7 @@ class ContainerStore:
         write_file(self.container_dir(id) / _STATE_FILE, msgspec.json.encode(state), durable=False)
 
     def mark_removing(self, id: str, *, volumes: bool) -> None:
-        """From now on the container is gone, and what is left of it is to be taken away. Idempotent."""
+        """Mark the container as removed, so that recovery finishes an interrupted removal. Idempotent."""
         with suppress(FileNotFoundError):
             (self.container_dir(id) / _RECORD_FILE).rename(
                 self.container_dir(id) / (_REMOVING_ALL_FILE if volumes else _REMOVING_FILE)
@@ -101,7 +100,7 @@ class ContainerStore:
         shutil.rmtree(self.container_dir(id), ignore_errors=True)
 
     def load_containers(self) -> Iterator[tuple[ContainerRecord, ContainerState]]:
-        """All containers that were created and not removed. One whose record cannot be read is left alone, loudly."""
+        """Yield all fully created containers. One with an unreadable record is logged and left untouched."""
         for folder in self._container_dirs():
             if (folder / _RECORD_FILE).exists():
                 try:
@@ -114,7 +113,7 @@ class ContainerStore:
                     yield record, _load_state(folder / _STATE_FILE)
 
     def find_incomplete(self) -> Iterator[IncompleteContainer]:
-        """What is half created, half removed or only a bundle."""
+        """Yield the partly created or removed containers, and bundles without a container."""
         durable = {folder.name for folder in self._container_dirs()}
         for folder in self._container_dirs():
             if not (folder / _RECORD_FILE).exists():

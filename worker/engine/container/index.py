@@ -1,4 +1,4 @@
-"""All containers by id, by name and by the beginning of an id."""
+"""Indexes containers by ID, name and ID prefix."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from worker.engine.container.container import Container
 
 
 class ContainerIndex:
-    """A name belongs to one container, or is reserved for one that is being made."""
+    """Looks up containers and keeps their names unique, including those reserved for containers being created."""
 
     def __init__(self) -> None:
         self._by_id: dict[str, Container] = {}
-        self._ids_by_name: dict[str, str] = {}  # name → id
-        self._with_links: dict[str, Container] = {}  # those that have links on the default bridge
+        self._ids_by_name: dict[str, str] = {}
+        self._with_links: dict[str, Container] = {}  # containers with links on the default bridge
 
     def __iter__(self) -> Iterator[Container]:
         return iter(tuple(self._by_id.values()))
@@ -26,7 +26,7 @@ class ContainerIndex:
         return len(self._by_id)
 
     def get(self, ref: str) -> Container:
-        """By name (with or without a leading slash), id or a unique beginning of an id. Raises NotFound, InvalidArgument."""
+        """Look up a container by name (leading slash optional), ID or unique ID prefix. Raises NotFound, InvalidArgument."""
         found = self._by_id.get(ref) or self._by_id.get(self._ids_by_name.get(ref.removeprefix("/"), ""))
         if found is not None:
             return found
@@ -38,7 +38,10 @@ class ContainerIndex:
         return matches[0]
 
     def get_referenced(self, ref: str) -> Container:
-        """One that a new container refers to. Raises InvalidArgument alone: for "not found" clients would pull the image again."""
+        """Look up a container that a create request refers to.
+
+        Raises InvalidArgument instead of NotFound, which would make clients pull the image again.
+        """
         try:
             return self.get(ref)
         except NotFound as error:
@@ -54,7 +57,7 @@ class ContainerIndex:
             self._with_links[container.id] = container
 
     def link_parents(self, id: str) -> list[Container]:
-        """Those that have a link to the container with this id."""
+        """Return the containers that link to the container with this ID."""
         return [c for c in self._with_links.values() if any(text.startswith(f"{id}:") for text in c.host.links or ())]
 
     def remove(self, container: Container) -> None:
@@ -63,7 +66,7 @@ class ContainerIndex:
         self._with_links.pop(container.id, None)
 
     def generate_name(self) -> str:
-        """A random name that nobody has."""
+        """Return a random name that is not in use."""
         for attempt in range(100):
             name = random_name(attempt)
             if name not in self._ids_by_name:
@@ -72,7 +75,7 @@ class ContainerIndex:
 
     @contextmanager
     def reserve_name(self, name: str, id: str) -> Iterator[str]:
-        """Keep the name for `id` while the container is being made or renamed; it is free again where that fails."""
+        """Reserve `name` for `id` during a create or rename. The name is released if the block fails."""
         name = name.removeprefix("/")
         if len(name) < 2:
             raise InvalidArgument(f"Invalid container name ({name}): at least two characters are needed")

@@ -1,4 +1,4 @@
-"""What the modules of a container's life share: the node's other parts and the containers themselves."""
+"""Groups the dependencies that the container lifecycle functions share."""
 
 from __future__ import annotations
 
@@ -35,5 +35,5 @@ class ContainerDeps:
     users: UserNamespace
 
     def publish_event(self, container: Container, action: str, attributes: Mapping[str, str] | None = None) -> None:
-        """An event about a container, with the attributes that all of them carry."""
+        """Publish a container event with the standard attributes added."""
         self.events.publish("container", action, container.id, {**container.event_attributes, **(attributes or {})})

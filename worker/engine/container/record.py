@@ -1,6 +1,6 @@
-"""What is kept of a container: its record (what was asked for, completed) and its state (what happened to it).
+"""Defines what is stored for a container: its record (the request with defaults applied) and its runtime state.
 
-Both are immutable and lie on disk (disk.py); a Container holds the present ones.
+Both are immutable and saved by worker/engine/container/disk.py. A Container holds the current ones.
 """
 
 from __future__ import annotations
@@ -13,11 +13,12 @@ from common.model.container import ContainerConfig, EndpointSettings, HostConfig
 
 
 class MountPoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One mount of a container, parsed and completed. `type` is bind, volume, tmpfs or image.
+    """Describes one parsed mount. `type` is bind, volume, tmpfs or image.
 
-    `source` is a bind's path on the host, or an image's id; `name` a volume's, or the user's word for an image. `anonymous` volumes go
-    with `docker rm -v`. `options` are a tmpfs's (mode=, size=, …). `mode` is what stood behind the second colon of `-v`, as inspect
-    shows it. `create_source`: a bind's missing folder is made (`-v`), `from_mounts`: it came by HostConfig.Mounts (`--mount`).
+    `source` is a bind's host path or an image ID, and `name` is a volume name or the image reference as given. `docker rm -v`
+    removes `anonymous` volumes. `options` are tmpfs options (mode=, size=, …). `mode` is the third field of `-v`, as inspect
+    shows it. `create_source` creates a missing bind source (`-v`), and `from_mounts` marks entries of HostConfig.Mounts
+    (`--mount`).
     """
 
     type: str
@@ -41,9 +42,12 @@ class MountPoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ContainerRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """A container as it was created. `image` is the user's word for it, `endpoints` are wishes by network name.
+    """Holds a container's configuration.
 
-    `files`: a task's secrets and configs, mounted as `mounts` are, but shown nowhere. The labels are SELinux's, "" where it is not in use.
+    `image` is the reference as given, and `endpoints` are the requested settings by network name.
+
+    `files` are a task's secrets and configs, which are mounted like `mounts` but hidden from the API. The SELinux labels are ""
+    if SELinux is not in use.
     """
 
     id: str
@@ -61,17 +65,17 @@ class ContainerRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def image_roots(self) -> dict[str, MountPoint]:
-        """The images that are mounted, by the names of their root file systems in the image store."""
+        """Return the image mounts, keyed by the name of their root file system in the image store."""
         return {f"{self.id}.{number}": point for number, point in enumerate(self.mounts) if point.type == "image"}
 
     @property
     def command(self) -> list[str]:
-        """Entrypoint and command: what runs."""
+        """Return the full argv: the entrypoint followed by the command."""
         return [*_as_list(self.config.entrypoint), *_as_list(self.config.cmd)]
 
 
 class HealthResult(msgspec.Struct, frozen=True):
-    """One probe; `output` is cut at 4096 bytes."""
+    """Holds the result of one health probe. `output` is truncated to 4096 bytes."""
 
     start: datetime
     end: datetime
@@ -80,8 +84,10 @@ class HealthResult(msgspec.Struct, frozen=True):
 
 
 class Health(msgspec.Struct, frozen=True, kw_only=True):
-    """`status`: starting, healthy or unhealthy; `log` holds the last five results. `said` is the output of the last one before the
-    container was to stop: the stop itself makes checks fail."""
+    """Holds a container's health. `status` is starting, healthy or unhealthy, and `log` has the last five results.
+
+    `said` is the output of the last probe before a stop was requested, since stopping makes probes fail.
+    """
 
     status: str = "starting"
     failing_streak: int = 0
@@ -90,9 +96,9 @@ class Health(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ContainerState(msgspec.Struct, frozen=True, kw_only=True):
-    """`status`: created, running, paused, restarting, removing, exited or dead.
+    """Holds a container's runtime state. `status` is created, running, paused, restarting, removing, exited or dead.
 
-    `starting` is set on disk while a start is under way, so that a new daemon can undo it.
+    `starting` is saved while a start is in progress, so that a restarted daemon can roll it back.
     """
 
     status: str = "created"
@@ -109,7 +115,7 @@ class ContainerState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def reported_health(self) -> Health | None:
-        """As users see it: what nobody checks now, since it does not run or is paused, is unhealthy."""
+        """Return the health that the API shows. A stopped or paused container is not probed and counts as unhealthy."""
         if self.health is None or self.status == "running":
             return self.health
         return msgspec.structs.replace(self.health, status="unhealthy")

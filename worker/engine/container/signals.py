@@ -1,4 +1,4 @@
-"""Waiting for something that happens to a container again and again: each waiter gets the next occurrence."""
+"""Lets callers wait for the next occurrence of a recurring container event."""
 
 from __future__ import annotations
 
@@ -12,7 +12,11 @@ T = TypeVar("T")
 
 
 class RecurringEvent(Generic[T]):
-    """`future()` before the thing can happen, then await it, or cancel it to leave; `fire()` resolves all futures given out so far."""
+    """Notifies the waiters of a recurring event.
+
+    Call `next_occurrence()` before the event can happen, then await or cancel the future. `fire()` resolves all outstanding
+    futures.
+    """
 
     def __init__(self) -> None:
         self._waiters: list[asyncio.Future[T]] = []
@@ -28,12 +32,12 @@ class RecurringEvent(Generic[T]):
             future.set_result(value)
 
     def fail(self, error: ShoalError) -> None:
-        """It will not happen: all who wait get this error."""
+        """Fail all current waiters with `error`."""
         for future in self._take_waiters():
             future.set_exception(error)
 
     def _take_waiters(self) -> list[asyncio.Future[T]]:
-        """Those who still wait; for the next occurrence nobody does yet."""
+        """Return the pending futures and clear the list for the next occurrence."""
         waiting, self._waiters = self._waiters, []
         return [future for future in waiting if not future.done()]
 
@@ -43,10 +47,10 @@ class RecurringEvent(Generic[T]):
 
 
 class AttachWaiters(RecurringEvent[StdioStreams]):
-    """Clients that want to be attached before the process's first byte (`docker run` attaches first and starts then)."""
+    """Holds the clients that must be attached before the process writes any output. `docker run` attaches before it starts."""
 
     async def attach_all(self, runtime: Runtime, id: str) -> None:
-        """Attach all who wait to the container that was just created and not started yet."""
+        """Attach all waiting clients to a container that is created but not yet started."""
         for future in self._take_waiters():
             if future.done():
                 continue

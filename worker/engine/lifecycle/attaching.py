@@ -1,4 +1,4 @@
-"""Networks of an existing container: connect and disconnect, at once where it runs, else at its next start."""
+"""Connects and disconnects a container's networks, immediately if it is running and otherwise at its next start."""
 
 from __future__ import annotations
 
@@ -17,9 +17,10 @@ _SHARED_NETWORK_ERROR = (
 
 
 async def connect(parts: ContainerDeps, container: Container, network: str, settings: EndpointSettings) -> None:
-    """Raises NotFound for the network, Forbidden where the container's network mode excludes it, or where it runs and is there already.
+    """Connect a container to a network. For a stopped container, this replaces any existing endpoint settings.
 
-    Of one that does not run, the wishes are replaced.
+    Raises NotFound for an unknown network, and Forbidden if the network mode rules it out or the running container is already
+    connected.
     """
     name = canonical_network_name(network, parts.networks)
     async with container.lock:
@@ -43,7 +44,7 @@ def _check_can_connect(container: Container, network: str, settings: EndpointSet
 
 
 async def disconnect(parts: ContainerDeps, container: Container, network: str, *, force: bool = False) -> None:
-    """Raises Forbidden where the container is not on the network."""
+    """Disconnect a container from a network. Raises Forbidden if it is not connected."""
     name = canonical_network_name(network, parts.networks)
     async with container.lock:
         if name not in container.record.endpoints:

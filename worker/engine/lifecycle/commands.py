@@ -1,4 +1,4 @@
-"""Commands that Shoal itself runs in a container for its users, and what became of them in a few words."""
+"""Runs user-configured commands in a container and summarizes their failures."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from worker.runtime.base import StdioStreams
 
 MAX_SUMMARY_LINES = 3
 MAX_SUMMARY_LENGTH = 300  # characters
-_MAX_OUTPUT_BYTES = 4096  # bytes of a command's output that are kept
+_MAX_OUTPUT_BYTES = 4096  # bytes
 
 
 async def run_container_command(execs: ExecManager, container: Container, wish: ExecRequest) -> str:
-    """Run it to its end. What went wrong, to be read behind the command; "" where nothing did."""
+    """Run a command to completion. Return a failure description worded to follow the command's name, or "" on success."""
     try:
         made = execs.create(container, replace(wish, attach_stdout=True, attach_stderr=True))
         execs.claim(made)
@@ -31,14 +31,14 @@ async def run_container_command(execs: ExecManager, container: Container, wish: 
 
 
 def summarize_output(texts: Iterable[str]) -> str:
-    """The texts' lines as one; the end is what tells most."""
+    """Join the last lines of `texts` into one short line. The end of the output is usually the most informative."""
     lines = [line.strip() for text in texts for line in text.splitlines()]
     joined = " | ".join(filter(None, lines[-MAX_SUMMARY_LINES:]))
     return joined if len(joined) <= MAX_SUMMARY_LENGTH else "…" + joined[1 - MAX_SUMMARY_LENGTH :]
 
 
 async def _read_output_tail(streams: StdioStreams) -> bytes:
-    """All output, of which the end is kept."""
+    """Read the streams to EOF and return the end of the output."""
     output = b""
     try:
         while (chunk := await streams.read()) is not None:

@@ -1,4 +1,4 @@
-"""Creating a container: everything judged first, then made, then committed; what fails half way is undone."""
+"""Creates containers: validate the request, create the resources, then commit. A failure rolls everything back."""
 
 from __future__ import annotations
 
@@ -51,9 +51,9 @@ async def create(
     id: str = "",
     flat_read_only: bool = False,
 ) -> tuple[Container, list[str]]:
-    """The new container and warnings. Raises InvalidArgument, Unsupported, NotFound (image), Conflict (name)."""
+    """Create a container and return it with warnings. Raises InvalidArgument, Unsupported, NotFound (image), Conflict (name)."""
     id = id or ids.hex_id()
-    if heritage and heritage.root and not config.hostname:  # programs name their data by it
+    if heritage and heritage.root and not config.hostname:  # applications may name their data after the hostname
         config = msgspec.structs.replace(config, hostname=parts.index.get_referenced(heritage.root).config.hostname)
     image = _resolve_image(parts, config.image)
     with parts.index.reserve_name(name or parts.index.generate_name(), id) as reserved:
@@ -71,7 +71,7 @@ async def create(
         container = Container(record, ContainerState(), parts.disk)
         try:
             await _create_resources(parts, container, image)
-            if heritage and heritage.root:  # last: what fails before leaves the files where they are
+            if heritage and heritage.root:  # last, so that an earlier failure leaves the files in place
                 await parts.images.inherit_writable_layer(id, heritage.root)
         except BaseException:
             await asyncio.shield(destroy_container(parts, record, volumes=True))
@@ -82,7 +82,7 @@ async def create(
 
 
 def _resolve_image(parts: ContainerDeps, reference: str) -> Image | None:
-    """None for a container that starts from nothing, where no image is named."""
+    """Resolve the image, or return None if the container starts from scratch."""
     return parts.images.resolve(reference) if reference else None
 
 
@@ -119,7 +119,7 @@ def _build_record(
 
 
 def _pin_image_mount(parts: ContainerDeps, point: MountPoint) -> MountPoint:
-    """A mounted image by its id, so that its name may move on."""
+    """Pin an image mount to the image ID, so that moving the tag does not affect it."""
     if point.type != "image":
         return point
     try:
@@ -152,7 +152,7 @@ async def _acquire_volumes(parts: ContainerDeps, container: Container) -> None:
 
 
 async def _create_subpath(folder: Path, point: MountPoint) -> None:
-    """A service's task may come to a node, or have a number, for which nobody has made the folder yet."""
+    """Create a volume subpath, which may not exist yet for a task on a new node or in a new slot."""
     try:
         await asyncio.to_thread(makedirs_beneath, folder, point.subpath)
     except OSError as error:
@@ -161,7 +161,7 @@ async def _create_subpath(folder: Path, point: MountPoint) -> None:
 
 
 async def _ensure_volume(parts: ContainerDeps, point: MountPoint) -> None:
-    """An existing volume is taken as it is, unless the mount names driver options that must agree with its own."""
+    """Create the volume if it is missing. If the mount has driver options, they must match those of an existing volume."""
     if not point.anonymous and not point.driver_options:
         with suppress(NotFound):
             parts.volumes.get(point.name)
@@ -176,7 +176,7 @@ async def _ensure_volume(parts: ContainerDeps, point: MountPoint) -> None:
 
 
 async def _populate_volumes(parts: ContainerDeps, container: Container) -> None:
-    """Empty volumes begin with what the image has at their place."""
+    """Populate empty volumes with the image's files at their mount points."""
     root = await parts.images.mount(container.id)
     try:
         for point in container.record.mounts:
@@ -188,7 +188,7 @@ async def _populate_volumes(parts: ContainerDeps, container: Container) -> None:
 
 
 def _resolve_image_dir(root: Path, destination: str) -> Path | None:
-    """The image's folder at `destination`, links resolved inside the image; None where there is none."""
+    """Return the image's directory at `destination`, resolving symlinks inside the image, or None if there is none."""
     top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fd = open_in_root(top, destination, os.O_PATH | os.O_DIRECTORY)
@@ -203,7 +203,7 @@ def _resolve_image_dir(root: Path, destination: str) -> Path | None:
 
 
 def rename(parts: ContainerDeps, container: Container, name: str) -> None:
-    """Give a container another name. Raises InvalidArgument, Conflict."""
+    """Rename a container. Raises InvalidArgument, Conflict."""
     name = name.removeprefix("/")
     if name == container.name:
         raise Conflict("Renaming a container with the same name as its current name", ("container", name))

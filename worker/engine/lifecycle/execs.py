@@ -1,6 +1,6 @@
-"""Execs: further processes in running containers, from their creation until some time after their end.
+"""Tracks execs from their creation until a few minutes after they exit.
 
-They live in memory: a daemon that comes back knows nothing of its predecessor's execs, as in Docker.
+As in Docker, they are kept in memory only, so a restarted daemon does not know earlier execs.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from worker.runtime.conmon import ConmonRuntime
 from worker.runtime.execs import ExecProcess
 from worker.runtime.faults import StartFailed
 
-EXEC_RETENTION = 300.0  # seconds that an ended exec can still be inspected
+EXEC_RETENTION = 300.0  # seconds for which a finished exec can be inspected
 
 
 @dataclass(eq=False)
 class ExecInstance:
-    """One exec. `exit_code` is None until it has ended; `handle` until it has started."""
+    """Represents one exec. `wish` is its request. `handle` is None until it starts, and `exit_code` until it exits."""
 
     id: str
     container: Container
@@ -40,7 +40,7 @@ class ExecInstance:
     handle: ExecProcess | None = None
     exit_code: int | None = None
     ended_at: float = 0.0
-    begun: asyncio.Event = field(default_factory=asyncio.Event)  # set once it has started, or cannot
+    begun: asyncio.Event = field(default_factory=asyncio.Event)  # set once it has started or failed to
     over: asyncio.Event = field(default_factory=asyncio.Event)  # set once the exit code is known
 
     @property
@@ -48,13 +48,13 @@ class ExecInstance:
         return self.handle is not None and self.exit_code is None
 
     def is_expired(self, limit: float) -> bool:
-        """It ended before `limit` (monotonic seconds), or can never start any more."""
+        """Return whether the exec exited before `limit` (monotonic seconds) or can no longer start."""
         if self.exit_code is not None:
             return self.ended_at < limit
         return not self.starting and not self.container.running
 
     def inspect(self) -> dict[str, Any]:
-        """As GET /exec/{id}/json shows it."""
+        """Return the response to GET /exec/{id}/json."""
         wish = self.wish
         return {
             "ID": self.id,
@@ -78,7 +78,7 @@ class ExecInstance:
 
 
 class ExecManager:
-    """All execs of a node."""
+    """Manages all execs of a node."""
 
     def __init__(self, runtime: ConmonRuntime, events: EventBus) -> None:
         self._runtime = runtime
@@ -86,7 +86,7 @@ class ExecManager:
         self._by_id: dict[str, ExecInstance] = {}
 
     def create(self, container: Container, wish: ExecRequest) -> ExecInstance:
-        """Raises InvalidArgument without a command or for an unknown user, Conflict where the container cannot run one."""
+        """Create an exec. Raises InvalidArgument for a missing command or unknown user, Conflict if the container cannot run it."""
         if not wish.cmd:
             raise InvalidArgument("No exec command specified")
         limits.check_environment(wish.env or ())
@@ -105,13 +105,13 @@ class ExecManager:
             raise NotFound(f"No such exec instance: {id}", ("exec", id)) from None
 
     def get_startable(self, id: str) -> ExecInstance:
-        """Raises NotFound, Conflict where its container does not run."""
+        """Return an exec whose container can run it. Raises NotFound, or Conflict if the container is not running."""
         found = self.get(id)
         _check_can_exec(found.container)
         return found
 
     def claim(self, claimed: ExecInstance) -> None:
-        """It is to be started now. Raises Conflict where it was started before."""
+        """Reserve an exec for starting. Raises Conflict if it has already been started."""
         if claimed.exit_code is not None:
             raise Conflict(f"Error: Exec command {claimed.id} has already run", ("exec", claimed.id))
         if claimed.starting:
@@ -119,7 +119,7 @@ class ExecManager:
         claimed.starting = True
 
     async def start(self, claimed: ExecInstance, console_size: list[int] | None = None) -> StdioStreams:
-        """Start it; return its streams, which the caller closes. A failed start is its end, with Docker's exit code."""
+        """Start a claimed exec and return its streams, which the caller must close. A failed start ends it with Docker's exit code."""
         wish = (
             claimed.wish if console_size is None else msgspec.structs.replace(claimed.wish, console_size=console_size)
         )
@@ -133,8 +133,8 @@ class ExecManager:
             raise
         apply_low_nofile_limit(handle.pid, claimed.container.host.ulimits)
         if wish.tty and wish.console_size:
-            with suppress(Conflict):  # it was that short
-                handle.resize(*wish.console_size)  # not every runtime heeds the size in an exec's description
+            with suppress(Conflict):  # it has already exited
+                handle.resize(*wish.console_size)  # some runtimes ignore the size in the process spec
         claimed.handle = handle
         claimed.begun.set()
         self._publish(claimed, f"exec_start: {' '.join(wish.cmd)}")
@@ -142,7 +142,7 @@ class ExecManager:
         return handle.streams
 
     async def resize(self, id: str, height: int, width: int) -> None:
-        """Once it has started, where that is under way. Raises Conflict where it does not run."""
+        """Resize the exec's terminal, waiting for a start in progress. Raises Conflict if it is not running."""
         found = self.get(id)
         if found.starting:
             await found.begun.wait()
@@ -151,12 +151,12 @@ class ExecManager:
         found.handle.resize(height, width)
 
     def hang_up(self, left: ExecInstance) -> None:
-        """Nobody can come back to it."""
+        """Send SIGHUP to an exec whose client has disconnected, since no client can reattach to it."""
         if left.handle is not None and left.running:
             left.handle.hang_up()
 
     def publish_detach(self, left: ExecInstance) -> None:
-        """A client typed the detach keys."""
+        """Publish the event for a client that typed the detach keys."""
         self._publish(left, "exec_detach")
 
     def _on_exit(self, dead: ExecInstance, code: int) -> None:

@@ -1,4 +1,4 @@
-"""Health checks: probes by exec, their results, and the states starting, healthy and unhealthy with their events."""
+"""Runs health probes as execs, tracks the status (starting, healthy or unhealthy) and publishes its changes."""
 
 from __future__ import annotations
 
@@ -19,22 +19,22 @@ from worker.engine.container.record import ContainerState, Health, HealthResult
 from worker.engine.spec.healthconfig import healthcheck_retries, healthcheck_seconds, is_healthcheck_enabled
 from worker.runtime.base import ExecHandle, ExecSpec
 
-_MAX_OUTPUT_BYTES = 4096  # bytes of a probe's output that are kept
-_MAX_RESULTS = 5  # results
+_MAX_OUTPUT_BYTES = 4096  # bytes
+_MAX_RESULTS = 5
 _DEFAULT_SHELL = ["/bin/sh", "-c"]
 
 
 def initial_health(container: Container) -> Health | None:
-    """Of a new run; None where the container has no check."""
+    """Return the health of a new run, or None if the container has no health check."""
     return Health() if is_healthcheck_enabled(container.config.healthcheck) else None
 
 
 async def watch_health(parts: ContainerDeps, container: Container) -> None:
-    """Probe until the present run is over."""
+    """Probe the container until the current run ends."""
     check = container.config.healthcheck
     assert check is not None
     ended, clock = container.ended.next_occurrence(), asyncio.get_running_loop().time
-    began = clock() - _uptime(container.state)  # the time of day says that once only: it may be set
+    began = clock() - _uptime(container.state)  # read the wall clock only once, because it can jump
     while True:
         await asyncio.wait({ended}, timeout=next_probe_delay(container.state.health, check, clock() - began))
         if ended.done():
@@ -44,21 +44,24 @@ async def watch_health(parts: ContainerDeps, container: Container) -> None:
         asked, passed = clock(), clock() - began
         try:
             result = await _probe(parts, container, check)
-        except NotFound:  # it ends just now
+        except NotFound:  # the container has just exited
             return
         if result.exit_code and container.frozen_until > asked:
-            continue  # it could not answer in time
+            continue  # it was frozen during the probe
         if container.active and container.state.health is not None and not ended.done():
             _update_health(parts, container, apply_probe_result(container.state, result, check, passed))
 
 
 def _uptime(state: ContainerState) -> float:
-    """Seconds since its start."""
+    """Return the seconds since the container started."""
     return max(0.0, (datetime.now(UTC) - state.started_at).total_seconds()) if state.started_at else 0.0
 
 
 def next_probe_delay(health: Health | None, check: HealthConfig, passed: float) -> float:
-    """Seconds until the next probe, `passed` seconds after the start. A long start interval ends with the start period."""
+    """Return the seconds until the next probe, `passed` seconds after the start.
+
+    A long start interval is cut short one regular interval after the start period ends.
+    """
     interval, left = healthcheck_seconds(check, "interval"), healthcheck_seconds(check, "start_period") - passed
     if left > 0 and health is not None and health.status == "starting":
         return min(healthcheck_seconds(check, "start_interval"), left + interval)
@@ -73,8 +76,10 @@ def _update_health(parts: ContainerDeps, container: Container, health: Health) -
 
 
 def apply_probe_result(state: ContainerState, result: HealthResult, check: HealthConfig, passed: float) -> Health:
-    """The health with one more result, of a probe that began `passed` seconds after the start, by Docker's rules: failures before the
-    start period is over do not count."""
+    """Return the health after a probe that began `passed` seconds after the start.
+
+    As in Docker, failures during the start period do not count while the status is still starting.
+    """
     health = state.health or Health()
     log = (*health.log, result)[-_MAX_RESULTS:]
     said = health.said if state.manually_stopped else result.output
@@ -87,7 +92,7 @@ def apply_probe_result(state: ContainerState, result: HealthResult, check: Healt
 
 
 async def _probe(parts: ContainerDeps, container: Container, check: HealthConfig) -> HealthResult:
-    """Raises NotFound where the container is gone."""
+    """Run one probe. Raises NotFound if the runtime has deleted the container."""
     start = datetime.now(UTC)
     try:
         spec = ExecSpec(id=ids.hex_id(), process=_probe_process(container, check))
@@ -100,7 +105,7 @@ async def _probe(parts: ContainerDeps, container: Container, check: HealthConfig
 
 
 def _probe_process(container: Container, check: HealthConfig) -> dict[str, Any]:
-    """The container's own process with another command line: same user, environment and capabilities."""
+    """Return the container's OCI process with the probe's command, keeping its user, environment and capabilities."""
     process: dict[str, Any] = json.loads((container.bundle / "config.json").read_bytes())["process"]
     kind, *words = check.test
     arguments = words if kind == "CMD" else [*(container.config.shell or _DEFAULT_SHELL), *words]
@@ -108,7 +113,7 @@ def _probe_process(container: Container, check: HealthConfig) -> dict[str, Any]:
 
 
 async def _exec_probe(parts: ContainerDeps, container: Container, spec: ExecSpec, timeout: float) -> tuple[int, str]:
-    """The exit code and the output; with the events of any exec, as Docker has them for its probes."""
+    """Run the probe and return its exit code and output. Publishes the usual exec events, as Docker does."""
     about, command = {"execID": spec.id}, " ".join(spec.process["args"])
     parts.publish_event(container, f"exec_create: {command}", about)
     handle = await parts.runtime.exec(container.id, spec)
@@ -130,7 +135,7 @@ async def _exec_probe(parts: ContainerDeps, container: Container, spec: ExecSpec
 
 
 def _format_duration(seconds: float) -> str:
-    """A duration as users write it: 50ms, 1.5s, 2m0s."""
+    """Format a duration in Go's style: 50ms, 1.5s, 2m0s."""
     if seconds < 1:
         return f"{seconds * 1000:g}ms"
     minutes, rest = divmod(seconds, 60)
@@ -138,6 +143,6 @@ def _format_duration(seconds: float) -> str:
 
 
 async def _collect_output(handle: ExecHandle, output: bytearray) -> None:
-    """Read to the end, keep the beginning."""
+    """Read the streams to EOF, keeping the start of the output."""
     while (chunk := await handle.streams.read()) is not None:
         output += chunk[1][: max(0, _MAX_OUTPUT_BYTES - len(output))]

@@ -1,7 +1,7 @@
-"""Holding containers still for a moment. Whatever is killed meanwhile, they run again after `LONGEST` seconds at the latest.
+"""Freezes containers briefly. Even if the daemon is killed, they resume within `MAX_FREEZE_SECONDS`.
 
-Three let them go: the block's own end; a small process beside the daemon, when its time is over or the daemon is dead; and the next
-daemon's start, by a mark in the bundle. What a user paused has no mark, and stays paused.
+Three mechanisms thaw them: the end of the `with` block; a watchdog process, on timeout or when the daemon dies; and the next
+daemon, which finds a marker file in the bundle. A container paused by a user has no marker and stays paused.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ _WATCHDOG_SCRIPT = """timeout "$1" cat; shift; while [ $# -gt 0 ]; do echo "$2" 
 
 @asynccontextmanager
 async def freeze_containers(containers: Sequence[Container]) -> AsyncIterator[None]:
-    """Their processes stand still while the block runs. The locks of all are held by the caller.
+    """Freeze the containers for the duration of the block. The caller must hold their locks.
 
-    Raises Unavailable at the block's end where one of them ran meanwhile, and TimeoutError out of the block when its time is over.
+    Raises Unavailable at the end of the block if one of them did not stay frozen, and TimeoutError if the block takes too long.
     """
     groups = [_cgroup_of(container) for container in containers]
     async with _thaw_watchdog(groups), asyncio.timeout(MAX_FREEZE_SECONDS):
@@ -47,14 +47,14 @@ async def _freeze(container: Container, group: Cgroup) -> None:
     container.frozen_until = float("inf")
     while not group.is_fully_frozen():
         try:
-            group.freeze()  # again and again: with version 1, what was forked meanwhile is only frozen then
+            group.freeze()  # repeated, because cgroup v1 misses processes forked while freezing
         except OSError:
             raise Unavailable(f"container {container.name} ended just now: try again") from None
         await asyncio.sleep(_FREEZE_POLL_INTERVAL)
 
 
 def thaw_container(container: Container) -> None:
-    """Let it run on if it was held. Idempotent."""
+    """Thaw a container that this module froze. Idempotent."""
     mark = container.bundle / _MARKER_FILE
     if mark.exists():
         _cgroup_of(container).thaw()
@@ -67,7 +67,7 @@ def _cgroup_of(container: Container) -> Cgroup:
 
 @asynccontextmanager
 async def _thaw_watchdog(groups: Sequence[Cgroup]) -> AsyncIterator[None]:
-    """Have a process thaw the groups after `LONGEST` seconds, or as soon as this one is dead: then its input ends."""
+    """Run a watchdog that thaws the cgroups after `MAX_FREEZE_SECONDS`, or when the daemon's death closes its stdin."""
     if not groups:
         yield
         return
@@ -80,7 +80,7 @@ async def _thaw_watchdog(groups: Sequence[Cgroup]) -> AsyncIterator[None]:
         yield
     finally:
         if guard.returncode is None:
-            guard.kill()  # it must not thaw what a user pauses next
+            guard.kill()  # it must not undo a later pause by a user
         assert guard.stdin is not None
         guard.stdin.close()
         await guard.wait()

@@ -1,7 +1,7 @@
-"""Sending containers' lines to log servers, from the node's own log: that holds them until they have arrived.
+"""Forwards container logs to log servers, using the node's local log as the buffer.
 
-How far it came lies beside the log, so that the next daemon, and the container's next run, go on from there. What rotation drops before
-its server is back is lost.
+A cursor is saved next to the log, so that forwarding resumes after a restart of the daemon or the container. Lines that are
+rotated out while the server is unreachable are lost.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ from worker.logdrivers.registry import LOG_DRIVERS
 from worker.runtime.base import LogLine
 
 log = structlog.get_logger()
-_RECONNECT_BACKOFF = 0.5, 30.0  # seconds between tries to reach a server: at first, at most
-_FLUSH_TIMEOUT = 5.0  # seconds that a removal waits for lines to arrive
+_RECONNECT_BACKOFF = 0.5, 30.0  # seconds: initial, maximum
+_FLUSH_TIMEOUT = 5.0  # seconds that a removal waits for unsent lines
 
 
 class LogCursor(msgspec.Struct, frozen=True):
-    """The last line that was sent: its time, and how many with the same time were."""
+    """Marks the last line sent: its timestamp, and how many lines with that timestamp were sent."""
 
     nanos: int = 0
     count: int = 0
 
     def skip_sent(self, lines: Sequence[LogLine]) -> Sequence[LogLine]:
-        """`lines` begin with the first one of this time, or later."""
+        """Drop the lines already sent. `lines` must start with the first line at or after the cursor's timestamp."""
         same = 0
         while same < min(self.count, len(lines)) and lines[same].nanos == self.nanos:
             same += 1
@@ -53,7 +53,7 @@ def should_forward_logs(container: Container) -> bool:
 
 
 async def check_log_server(container: Container) -> None:
-    """A server that cannot be reached is told at the start, unless the container is not to wait for it. Raises Unavailable."""
+    """Check at container start that the log server is reachable, unless logging is non-blocking or async. Raises Unavailable."""
     options = container.host.log_config.config
     waits = options.get("mode") != "non-blocking" and options.get("fluentd-async", "").lower() not in ("1", "t", "true")
     if not should_forward_logs(container) or not waits:
@@ -85,7 +85,7 @@ def _create_driver(container: Container) -> LogDriver:
 
 
 async def forward_logs(parts: ContainerDeps, container: Container) -> None:
-    """Until the present run is over and all its lines are sent, or the container is removed."""
+    """Forward lines until the current run has ended and all are sent, or the container is removed."""
     file = parts.disk.container_dir(container.id) / "sent.json"
     async with container.log_forward_lock:  # an earlier run's lines go first
         position = _load_cursor(file)
@@ -106,7 +106,7 @@ async def forward_logs(parts: ContainerDeps, container: Container) -> None:
 
 
 async def flush_logs(container: Container) -> None:
-    """Before a container's log goes: let what is on its way arrive, for some seconds."""
+    """Wait a few seconds for unsent lines before the log is deleted, then abandon forwarding."""
     try:
         async with asyncio.timeout(_FLUSH_TIMEOUT), container.log_forward_lock:
             pass
@@ -116,7 +116,7 @@ async def flush_logs(container: Container) -> None:
 
 
 class _RetryingDriver:
-    """A driver whose server may be away for a while."""
+    """Wraps a driver to reconnect and resend with exponential backoff."""
 
     def __init__(self, driver: LogDriver, container: Container) -> None:
         self._driver = driver
@@ -124,7 +124,7 @@ class _RetryingDriver:
         self._is_open = False
 
     async def send(self, lines: Sequence[LogLine]) -> bool:
-        """False where the container was removed before the lines arrived."""
+        """Send `lines`, retrying until they arrive. Return False if the container was removed first."""
         backoff = Backoff(*_RECONNECT_BACKOFF)
         while True:
             try:

@@ -1,7 +1,8 @@
-"""A daemon's start: finding out what every container really is now, whatever killed the last daemon and whenever.
+"""Recovers the actual state of every container at daemon startup, at whatever point the previous daemon died.
 
-Half-created containers and half-removed ones are taken away, half-started ones are put back, running ones are followed again,
-and those that ended meanwhile get their end: exit code, event, restart policy. Other parts of the worker are told who uses what.
+Partly created or removed containers are deleted, interrupted starts are rolled back, and running containers are watched again.
+Containers that exited in the meantime get their exit code, event and restart policy. The volume and network components are
+informed of the containers that use them.
 """
 
 from __future__ import annotations
@@ -24,11 +25,11 @@ from worker.runtime.cgroups import Cgroup
 from worker.runtime.layout import BundleLayout
 
 log = structlog.get_logger()
-_UNKNOWN_EXIT_CODE = 255  # exit code of a container whose end nobody saw, as after a reboot
+_UNKNOWN_EXIT_CODE = 255  # for an exit that was not observed, as after a reboot
 
 
 async def recover_containers(parts: ContainerDeps) -> None:
-    """Before the first request; needs the other parts started."""
+    """Recover all containers. Call after the other components have started and before serving requests."""
     for record, state in parts.disk.load_containers():
         parts.index.add(container := Container(record, state, parts.disk))
         thaw_container(container)
@@ -42,7 +43,7 @@ async def recover_containers(parts: ContainerDeps) -> None:
 
 
 async def _inspect_run(parts: ContainerDeps, container: Container) -> int | ExitStatus | None:
-    """The pid of a run that goes on, the end of one that is over, None where nothing is known of one."""
+    """Return the pid if the container is still running, its exit status if it has exited, or None if no run is known."""
     seen = await parts.runtime.recover(container.id, container.bundle)
     if container.running:
         return seen
@@ -60,7 +61,7 @@ def _volume_users(parts: ContainerDeps) -> dict[str, list[str]]:
 
 
 async def _remove_incomplete(parts: ContainerDeps, remains: IncompleteContainer) -> None:
-    """Finish a removal, undo a creation. Without a readable record nothing but the id's own things can be there."""
+    """Finish a removal or roll back a creation. Without a readable record, only resources named after the ID can exist."""
     id = remains.id
     try:
         await parts.runtime.recover(id, parts.disk.bundle_dir(id))
@@ -86,7 +87,7 @@ async def _reconcile(parts: ContainerDeps, container: Container, seen: int | Exi
 
 
 def _adopt_running(parts: ContainerDeps, container: Container, pid: int) -> None:
-    if not container.running:  # a full disk, or the daemon's death, kept its start from being saved
+    if not container.running:  # a full disk or a crash kept the start from being saved
         container.set_state(starting=False, started_at=datetime.now(UTC), health=initial_health(container))
     frozen = Cgroup(BundleLayout(container.id, container.bundle).cgroup_path()).is_freeze_requested()
     status = "paused" if frozen else "running"
@@ -96,11 +97,11 @@ def _adopt_running(parts: ContainerDeps, container: Container, pid: int) -> None
 
 
 async def _reconcile_stopped(parts: ContainerDeps, container: Container) -> None:
-    """Nothing runs: clear away what a half start or a half end left, then let policy and --rm have their say."""
+    """Clean up an interrupted start or exit of a stopped container, then apply its restart policy and `--rm`."""
     await clean_up_run(parts, container.id, container.record)
     if logsending.should_forward_logs(container):
         parts.background.spawn(f"log of {container.name}", logsending.forward_logs(parts, container))
-    if container.running:  # a reboot came between, or its end could not be saved on a full disk
+    if container.running:  # the host rebooted, or a full disk kept the exit from being saved
         container.set_state(status="exited", pid=0, exit_code=_UNKNOWN_EXIT_CODE, finished_at=datetime.now(UTC))
         parts.publish_event(container, "die", {"exitCode": str(_UNKNOWN_EXIT_CODE)})
     elif container.state.starting or container.restarting:

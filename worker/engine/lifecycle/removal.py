@@ -1,4 +1,4 @@
-"""Removing containers. From mark_removing() on a container is gone; whoever comes later finishes what is left to do."""
+"""Removes containers. `mark_removing()` is the commit point: after it, recovery finishes an interrupted removal."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PRUNE_FILTERS = ("until", "label", "label!")
 
 
 async def remove(parts: ContainerDeps, container: Container, *, force: bool = False, volumes: bool = False) -> None:
-    """Raises Conflict for a running container without `force`, and for one that is being removed."""
+    """Remove a container. Raises Conflict if it is running and `force` is not set, or if it is already being removed."""
     if container.removing:
         raise Conflict(f"removal of container {container.name} is already in progress", ("container", container.id))
     if (container.active or container.restarting) and not force:
@@ -43,13 +43,13 @@ async def remove(parts: ContainerDeps, container: Container, *, force: bool = Fa
 
 
 async def auto_remove_container(parts: ContainerDeps, container: Container) -> None:
-    """What `--rm` asks for, with the anonymous volumes."""
+    """Remove a container and its anonymous volumes, as `--rm` requires."""
     if not container.removing:
         await remove(parts, container, volumes=True)
 
 
 async def _remove_if_stopped(parts: ContainerDeps, container: Container, *, volumes: bool) -> bool:
-    """False where it runs, perhaps only since now: a start that was under way is waited for."""
+    """Remove the container unless it is running, in which case return False. Waits for a start in progress."""
     async with container.lock:
         if container.active:
             return False
@@ -72,7 +72,7 @@ async def _remove_if_stopped(parts: ContainerDeps, container: Container, *, volu
 
 
 async def prune(parts: ContainerDeps, containers: Sequence[Container], filters: Filters) -> tuple[list[str], int]:
-    """Remove stopped containers, as far as filters allow: the ids of those that went, and the bytes of their writable layers."""
+    """Remove the stopped containers that match `filters`. Return their IDs and the total bytes of their writable layers."""
     limits = [parse_datetime(text) for text in filters.values("until")]
     gone, freed = [], 0
     for container in containers:
@@ -82,7 +82,7 @@ async def prune(parts: ContainerDeps, containers: Sequence[Container], filters: 
                 size = (await parts.images.usage(container.id))[0]
                 await remove(parts, container)
             except (Conflict, NotFound):
-                continue  # started or removed by somebody else meanwhile
+                continue  # started or removed concurrently
             gone.append(container.id)
             freed += size
     return gone, freed
@@ -93,9 +93,9 @@ def _is_stopped(container: Container) -> bool:
 
 
 async def clean_up_run(parts: ContainerDeps, id: str, record: ContainerRecord | None) -> None:
-    """After the end of a run, or of a start that failed: processes, network, mounts. The container still has its volumes.
+    """Release the processes, network and mounts of a finished run or a failed start. The container keeps its volume references.
 
-    Every step is idempotent, here and in `release_all`, so that recovery can repeat it.
+    Every step here and in `destroy_container` is idempotent, so that recovery can repeat it.
     """
     await gather_pair(parts.networks.close(id), parts.runtime.delete(id, force=True))
     bundlemounts.unmount_all(parts.disk.bundle_dir(id))
@@ -107,7 +107,7 @@ async def clean_up_run(parts: ContainerDeps, id: str, record: ContainerRecord | 
 
 
 async def destroy_container(parts: ContainerDeps, record: ContainerRecord, *, volumes: bool) -> None:
-    """The whole container; with `volumes` its anonymous volumes too, where nobody else uses them."""
+    """Release all resources of a container. With `volumes`, also remove its anonymous volumes unless they are in use."""
     await clean_up_run(parts, record.id, record)
     for root in (record.id, *record.image_roots):
         await parts.images.release(root)

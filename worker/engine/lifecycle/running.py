@@ -1,4 +1,4 @@
-"""Runs of a container: starting one, noticing its end, and what its restart policy makes of that."""
+"""Starts container runs, watches for their exit and applies the restart policy."""
 
 from __future__ import annotations
 
@@ -22,15 +22,13 @@ from worker.engine.spec.ulimits import apply_low_nofile_limit
 from worker.runtime.base import ExitStatus
 from worker.runtime.faults import StartFailed
 
-StopHook = Callable[
-    [Container], AbstractAsyncContextManager[None]
-]  # what surrounds a user's stop or restart of a container
-_BACKOFF_RESET_UPTIME = 10.0  # seconds of running after which the back-off begins anew
-MAX_START_RETRY_DELAY = 5.0  # seconds at most between two tries to start what a missing part keeps from starting
+StopHook = Callable[[Container], AbstractAsyncContextManager[None]]  # wraps a user's stop or restart of a container
+_BACKOFF_RESET_UPTIME = 10.0  # seconds of running after which the restart backoff resets
+MAX_START_RETRY_DELAY = 5.0  # seconds between start attempts while a dependency is unavailable
 
 
 async def start(parts: ContainerDeps, container: Container) -> bool:
-    """Start by a user's wish; False where it runs already. Raises Conflict, and what stands in the way of the start."""
+    """Start a container on a user's request. Return False if it is already running. Raises Conflict or the start error."""
     try:
         async with container.lock:
             _check_startable(container)
@@ -49,7 +47,7 @@ async def start(parts: ContainerDeps, container: Container) -> bool:
 async def restart(
     parts: ContainerDeps, container: Container, timeout: int | None, signal: str, company: StopHook
 ) -> None:
-    """Stop, as stopping.stop() does, and start again."""
+    """Stop the container, as `stopping.stop` does, and start it again."""
     _check_not_finished(container)
     try:
         with container.user_restart():
@@ -58,7 +56,7 @@ async def restart(
                 await start(parts, container)
                 parts.publish_event(container, "restart")
     except BaseException:
-        if not container.active:  # who follows the container has waited for its next run
+        if not container.active:  # watchers are waiting for a next run that will not come
             parts.publish_event(container, "die", {"exitCode": str(container.state.exit_code)})
         raise
     finally:
@@ -66,7 +64,7 @@ async def restart(
 
 
 async def _apply_auto_remove(parts: ContainerDeps, container: Container) -> None:
-    """`--rm`, once a run is over and no restart goes on with it."""
+    """Apply `--rm` if the run has ended and no restart is in progress."""
     over = container.state.status == "exited" and not container.active and not container.is_alive
     if container.host.auto_remove and over:
         await auto_remove_container(parts, container)
@@ -90,7 +88,7 @@ def _check_not_finished(container: Container) -> None:
 
 
 async def _start_run(parts: ContainerDeps, container: Container, *, restart_count: int) -> None:
-    """One run, from a stopped container to a running one, or back to where it was. The lock is held."""
+    """Start one run, leaving the container stopped on failure. The caller holds the lock."""
     parts.runtime.warm_up()
     container.set_state(starting=True)
     try:
@@ -113,7 +111,7 @@ async def _start_run(parts: ContainerDeps, container: Container, *, restart_coun
 
 
 async def _roll_back_start(parts: ContainerDeps, container: Container, error: BaseException) -> None:
-    """A start that failed: what it made is taken away, what went wrong is remembered."""
+    """Release the resources of a failed start and record the error."""
     try:
         await clean_up_run(parts, container.id, container.record)
     finally:
@@ -126,7 +124,7 @@ async def _roll_back_start(parts: ContainerDeps, container: Container, error: Ba
 
 
 def watch_run(parts: ContainerDeps, container: Container) -> None:
-    """Wait for the end of a run in the background, and check its health until then."""
+    """Spawn the background tasks of a run: the exit watcher, log forwarding and health checks."""
     container.active = True
     parts.background.spawn(f"end of {container.name}", _watch_exit(parts, container))
     if logsending.should_forward_logs(container):
@@ -150,16 +148,16 @@ async def _watch_exit(parts: ContainerDeps, container: Container) -> None:
 
 
 def _on_oom_kill(parts: ContainerDeps, container: Container) -> None:
-    """The kernel has killed one of its processes; the container itself may run on."""
+    """Record that the kernel OOM-killed one of the container's processes. The container itself may keep running."""
     if not container.state.oom_killed:
         container.set_state(oom_killed=True)
         parts.publish_event(container, "oom")
 
 
 async def _finish_run(parts: ContainerDeps, container: Container, exit: ExitStatus) -> float | None:
-    """The run is over: give back what it held, then say so; the seconds until its policy wants another run, None for never.
+    """Clean up an exited run, then publish its exit. Return the seconds until the next run, or None for no restart.
 
-    In this order, since whoever hears of the end may remove the container, its network, or take its ports at once.
+    The order matters: a listener may immediately remove the container or its network, or reuse its ports.
     """
     before = container.state
     delay = next_restart_delay(container, exit)
@@ -167,12 +165,12 @@ async def _finish_run(parts: ContainerDeps, container: Container, exit: ExitStat
         "status": "exited" if delay is None else "restarting", "pid": 0, "exit_code": exit.code, "oom_killed": exit.oom_killed,
         "finished_at": exit.finished_at, "restart_count": before.restart_count + (delay is not None),
     }  # fmt: skip
-    container.save_pending_state(**end)  # with its files the exit code goes
+    container.save_pending_state(**end)  # the cleanup deletes the file with the exit code
     try:
         await clean_up_run(parts, container.id, container.record)
     finally:
         container.active = False
-        if delay is not None and container.restart_suppressed.is_set():  # somebody stopped it meanwhile
+        if delay is not None and container.restart_suppressed.is_set():  # stopped during the cleanup
             delay, end = None, {**end, "status": "exited", "restart_count": before.restart_count}
         container.set_state(**end)
         if exit.oom_killed and not before.oom_killed:
@@ -184,8 +182,10 @@ async def _finish_run(parts: ContainerDeps, container: Container, exit: ExitStat
 
 
 async def restart_later(parts: ContainerDeps, container: Container, delay: float) -> None:
-    """Start again after `delay` seconds, unless somebody stops or removes the container until then. What is missing only for now, as the
-    managers after a power cut are, is waited for."""
+    """Restart after `delay` seconds, unless the container is stopped or removed first.
+
+    Keeps retrying while a dependency is unavailable, as the managers are after a power failure.
+    """
     backoff = Backoff(delay, MAX_START_RETRY_DELAY)
     while not await wait_event(backoff.next_delay(), container.restart_suppressed):
         async with container.lock:
@@ -199,7 +199,7 @@ async def restart_later(parts: ContainerDeps, container: Container, delay: float
 
 
 def next_restart_delay(container: Container, exit: ExitStatus) -> float | None:
-    """Seconds until the next run; None where the container stays ended."""
+    """Return the seconds until the next run, or None if the container stays stopped."""
     if container.restart_suppressed.is_set() or not should_restart(container, exit.code):
         return None
     started = container.state.started_at
@@ -210,7 +210,7 @@ def next_restart_delay(container: Container, exit: ExitStatus) -> float | None:
 
 
 def should_restart(container: Container, exit_code: int) -> bool:
-    """What the policy says of a container that ended with this code; also asked when a daemon starts."""
+    """Return whether the restart policy restarts a container that exited with this code. Also used at daemon startup."""
     policy, state = container.host.restart_policy, container.state
     if policy.name == "always":
         return True

@@ -1,4 +1,4 @@
-"""Ending and holding runs by a user's wish: stop, kill, pause, unpause; and the end of all runs with the machine."""
+"""Stops, kills, pauses and unpauses containers, and stops them all when the host shuts down."""
 
 from __future__ import annotations
 
@@ -16,15 +16,18 @@ from worker.engine.container.parts import ContainerDeps
 from worker.engine.lifecycle.holding import thaw_container
 from worker.engine.spec.validate import parse_signal
 
-DEFAULT_STOP_TIMEOUT = 10  # seconds between the stop signal and SIGKILL where nobody says otherwise
-MAX_SHUTDOWN_GRACE = 60  # seconds: then the init would end the daemon itself
-_KILL_TIMEOUT = 5  # seconds that the kernel may take
+DEFAULT_STOP_TIMEOUT = 10  # seconds between the stop signal and SIGKILL
+MAX_SHUTDOWN_GRACE = 60  # seconds; any longer and init would kill the daemon itself
+_KILL_TIMEOUT = 5  # seconds to wait for an exit after SIGKILL
 _EXIT_POLL_INTERVAL = 0.05
 log = structlog.get_logger()
 
 
 async def stop(parts: ContainerDeps, container: Container, timeout: int | None = None, signal: str = "") -> bool:
-    """Stop; False where it did not run. `timeout` in seconds, negative: wait for ever; None: the container's own."""
+    """Stop a container. Return False if it was not running.
+
+    `timeout` is in seconds: negative waits forever, and None uses the container's setting.
+    """
     number = parse_signal(signal) if signal else stop_signal(container)
     if container.restarting and await _cancel_restart(container):
         return True
@@ -37,7 +40,7 @@ async def stop(parts: ContainerDeps, container: Container, timeout: int | None =
 
 
 async def _terminate(parts: ContainerDeps, container: Container, number: int, grace: int) -> None:
-    """Send the signal, then SIGKILL once `grace` seconds are over; return when the run is over and cleaned up."""
+    """Send signal `number`, then SIGKILL after `grace` seconds. Return once the run is cleaned up."""
     ended = container.ended.next_occurrence()
     _mark_manually_stopped(container)
     await signal_container(parts, container, number)
@@ -50,8 +53,8 @@ async def _terminate(parts: ContainerDeps, container: Container, number: int, gr
 
 
 async def signal_container(parts: ContainerDeps, container: Container, number: int) -> None:
-    """A process that has just ended is as good as one that got the signal. One that stands still could not act on it."""
-    thaw_container(container)  # its time for a clean end runs already: a copy of its volumes can be made again
+    """Signal a container, thawing it first so that it can react. A container that has just exited is ignored."""
+    thaw_container(container)  # the grace period is already running, and a volume snapshot can be retried
     if container.paused and number != signals.SIGKILL:
         with suppress(Conflict):
             await unpause(parts, container)
@@ -63,7 +66,7 @@ async def signal_container(parts: ContainerDeps, container: Container, number: i
 
 
 async def kill(parts: ContainerDeps, container: Container, signal: str = "") -> None:
-    """Send a signal (SIGKILL where none is named, and then wait for the end). Raises Conflict where it does not run."""
+    """Send a signal, SIGKILL by default. After SIGKILL, wait for the exit. Raises Conflict if the container is not running."""
     number = parse_signal(signal) if signal else int(signals.SIGKILL)
     if container.restarting and await _cancel_restart(container):
         return
@@ -84,7 +87,7 @@ def _mark_manually_stopped(container: Container) -> None:
 
 
 async def _cancel_restart(container: Container) -> bool:
-    """False where it was too late: the next run has begun."""
+    """Cancel a pending restart. Return False if the next run has already started."""
     container.restart_suppressed.set()
     async with container.lock:
         if not container.restarting:
@@ -98,12 +101,12 @@ def stop_signal(container: Container) -> int:
 
 
 def stop_grace_period(container: Container) -> int:
-    """Seconds between its stop signal and SIGKILL; negative: for ever."""
+    """Return the seconds between the stop signal and SIGKILL. Negative means unlimited."""
     return DEFAULT_STOP_TIMEOUT if container.config.stop_timeout is None else container.config.stop_timeout
 
 
 async def pause(parts: ContainerDeps, container: Container) -> None:
-    """Raises Conflict where it does not run or is paused already."""
+    """Pause a container. Raises Conflict if it is not running or is already paused."""
     async with container.lock:
         if container.restarting:
             raise Conflict(f"Container {container.id} is restarting, wait until the container is running")
@@ -117,7 +120,7 @@ async def pause(parts: ContainerDeps, container: Container) -> None:
 
 
 async def unpause(parts: ContainerDeps, container: Container) -> None:
-    """Raises Conflict where it is not paused."""
+    """Unpause a container. Raises Conflict if it is not paused."""
     async with container.lock:
         if not container.paused:
             raise Conflict(f"Container {container.id} is not paused")
@@ -127,7 +130,7 @@ async def unpause(parts: ContainerDeps, container: Container) -> None:
 
 
 def is_host_shutting_down() -> bool:
-    """As systemd says; False where there is none. Runs a program: not for the event loop."""
+    """Return whether systemd reports that the host is shutting down; False without systemd. Blocking."""
     command = ["systemctl", "is-system-running"]
     try:
         said = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=10, check=False).stdout
@@ -137,11 +140,11 @@ def is_host_shutting_down() -> bool:
 
 
 async def stop_all_for_shutdown(parts: ContainerDeps) -> None:
-    """When the machine goes down, each container gets its own stop signal and its own time.
+    """Stop all containers for a host shutdown, each with its own stop signal and timeout.
 
-    Without it they would wait for the init's last SIGKILL, which comes after 90 seconds under systemd. Their records stay as they are:
-    the next daemon finds that a reboot came between, and asks the restart policies. This one does nothing else any more: nobody
-    would take note of an end.
+    Otherwise they would wait for init's final SIGKILL, which systemd sends after 90 seconds. Their saved state is left unchanged,
+    so the next daemon detects the reboot and applies the restart policies. Background tasks have already stopped, so this daemon
+    does not record the exits.
     """
     running = [container for container in parts.index if container.running and container.state.pid]
     log.info("the machine goes down: containers are stopped", count=len(running))

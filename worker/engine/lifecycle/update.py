@@ -1,4 +1,4 @@
-"""`docker update`: other limits and another restart policy for a container, running or not."""
+"""Implements `docker update`, which changes the limits and restart policy of a running or stopped container."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from worker.engine.container.parts import ContainerDeps
 from worker.engine.spec.resources import complete_resources
 from worker.engine.spec.validate import check_restart_policy
 
-UNLIMITED_RATE = 2**64 - 1  # the kernel's own word for no limit
-_DEFAULT_BLKIO_WEIGHT = 100  # the kernel's, where none is set
+UNLIMITED_RATE = 2**64 - 1  # the kernel's value for no limit
+_DEFAULT_BLKIO_WEIGHT = 100  # the kernel's default
 _THROTTLE_FIELDS = (
     "blkio_device_read_bps",
     "blkio_device_write_bps",
@@ -32,8 +32,10 @@ _UPDATABLE_FIELDS = {
 
 
 class UpdateRequest(Resources, frozen=True, kw_only=True):
-    """The body of POST /containers/{id}/update; what is 0, empty or null stays as it is. But a pids limit of 0 means
-    unlimited, and an empty list no limit of any device."""
+    """Holds the body of POST /containers/{id}/update. Fields that are 0, empty or null stay unchanged.
+
+    The exceptions are a pids limit of 0, which means unlimited, and an empty per-device list, which clears those limits.
+    """
 
     blkio_weight_device: list[WeightDevice] | None = None  # type: ignore[assignment]
     blkio_device_read_bps: list[ThrottleDevice] | None = None  # type: ignore[assignment]
@@ -44,7 +46,7 @@ class UpdateRequest(Resources, frozen=True, kw_only=True):
 
 
 async def update(parts: ContainerDeps, container: Container, request: UpdateRequest) -> list[str]:
-    """Warnings. Raises InvalidArgument, Unsupported, Conflict."""
+    """Apply an update and return warnings. Raises InvalidArgument, Unsupported, Conflict."""
     if container.removing:
         raise Conflict(
             f"container {container.name} is being removed and cannot be updated", ("container", container.id)
@@ -69,7 +71,7 @@ async def update(parts: ContainerDeps, container: Container, request: UpdateRequ
 
 
 def _changed_limits(host: Resources, request: UpdateRequest) -> dict[str, Any]:
-    """Clients may send all that they know of a container back."""
+    """Return the limits to change. Unchanged values are skipped, because clients may send the whole configuration back."""
     changes: dict[str, Any] = {}
     for limit in msgspec.structs.fields(Resources):
         value = getattr(request, limit.name)
@@ -90,7 +92,7 @@ def _changed_limits(host: Resources, request: UpdateRequest) -> dict[str, Any]:
 
 
 def _with_device_resets(old: Resources, new: Resources) -> Resources:
-    """The new limits, and for devices that no longer have one the word for none: a control group keeps what nobody changes."""
+    """Return `new` with explicit resets for devices that no longer have a limit, since a cgroup keeps any value that is not overwritten."""
     changes: dict[str, Any] = {}
     for name in PER_DEVICE_FIELDS:
         limited = {device.path for device in getattr(new, name)}
@@ -108,7 +110,7 @@ def _with_device_resets(old: Resources, new: Resources) -> Resources:
 
 
 def _check_conflicts(host: Resources, changes: dict[str, Any]) -> dict[str, Any]:
-    """Refuse what contradicts limits that are set already."""
+    """Return `changes`. Raises InvalidArgument if they conflict with the existing limits."""
     if ("cpu_period" in changes or "cpu_quota" in changes) and host.nano_cpus:
         raise InvalidArgument("Conflicting options: CPU Quota cannot be updated as NanoCPUs has already been set")
     if "nano_cpus" in changes and (host.cpu_quota or host.cpu_period):

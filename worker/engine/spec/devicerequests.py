@@ -1,6 +1,6 @@
-"""Devices that are asked for by name or kind: `--device vendor.com/class=name`, which CDI files describe, and `--gpus`.
+"""Resolves device requests through CDI files: `--device vendor.com/class=name` and `--gpus`.
 
-`--gpus` is a word for the GPUs of the vendor that has such a file here.
+`--gpus` is shorthand for the GPUs of whichever vendor has a CDI file on this host.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _GPU_KINDS = {"nvidia": "nvidia.com/gpu", "amd": "amd.com/gpu"}
 
 
 def check_device_requests(requests: Iterable[DeviceRequest]) -> None:
-    """Refuse what no file could answer. Raises InvalidArgument, Unsupported."""
+    """Reject requests that no CDI file could satisfy. Raises InvalidArgument, Unsupported."""
     for request in requests:
         if request.driver == "cdi":
             for name in request.device_ids or ():
@@ -43,7 +43,7 @@ def _no_driver_message(request: DeviceRequest) -> str:
 
 
 def inject_devices(spec: dict[str, Any], requests: Sequence[DeviceRequest], folders: Sequence[str]) -> None:
-    """Put what the requested devices need into an OCI config. Raises InvalidArgument for devices that are not there."""
+    """Apply the CDI edits of the requested devices to an OCI config. Raises InvalidArgument for unknown devices."""
     if not requests:
         return
     found = discover_cdi_devices(folders)
@@ -77,7 +77,7 @@ def _requested_device_names(
 
 
 def _apply_edits(spec: dict[str, Any], edits: ContainerEdits) -> None:
-    """As container-device-interface, the reference, does it (pkg/cdi/container-edits.go)."""
+    """Apply CDI edits as the reference implementation does (container-device-interface, pkg/cdi/container-edits.go)."""
     process, linux = spec["process"], spec["linux"]
     named = {text.partition("=")[0] for text in edits.env}
     process["env"] = [text for text in process["env"] if text.partition("=")[0] not in named] + edits.env
@@ -101,7 +101,10 @@ def _apply_edits(spec: dict[str, Any], edits: ContainerEdits) -> None:
 
 
 def _build_device_node(device: DeviceNode, user: Mapping[str, Any]) -> dict[str, Any]:
-    """It belongs to the container's user unless the file names another one. Raises InvalidArgument where the host should have it."""
+    """Return the OCI device node, owned by the container's user unless the CDI file says otherwise.
+
+    Raises InvalidArgument if it needs a host device that is missing.
+    """
     made: dict[str, Any] = {"type": device.type, "major": device.major, "minor": device.minor}
     if not (device.type == "p" or (device.type and device.major)):
         path = os.path.realpath(device.host_path or device.path)
@@ -115,7 +118,7 @@ def _build_device_node(device: DeviceNode, user: Mapping[str, Any]) -> dict[str,
 
 
 def _add_mounts(spec: dict[str, Any], mounts: Sequence[CdiMount]) -> None:
-    """In place of what is mounted there; parents first, so that none hides another one."""
+    """Add CDI mounts, replacing those with the same destination. Parents are sorted first, so that no mount hides another."""
     made = {
         os.path.normpath(mount.container_path): {
             "destination": mount.container_path,

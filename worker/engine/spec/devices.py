@@ -1,4 +1,4 @@
-"""Devices of a container: nodes to make in its /dev and the rules of its control group."""
+"""Builds the device nodes for a container's /dev and its device cgroup rules."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ _DEFAULT_DEVICES = (  # null, zero, full, random, urandom, tty, console, ptmx, p
     ("c", 1, 3), ("c", 1, 5), ("c", 1, 7), ("c", 1, 8), ("c", 1, 9), ("c", 5, 0), ("c", 5, 1), ("c", 5, 2), ("c", 136, None),
 )  # fmt: skip
 _RULE_PATTERN = re.compile(r"([acb]) (\d+|\*):(\d+|\*) ([rwm]{1,3})")
+# entries of the host's /dev that a privileged container does not inherit
 _SKIPPED_DEV_DIRS = (
     "pts",
     "shm",
@@ -24,11 +25,11 @@ _SKIPPED_DEV_DIRS = (
     ".lxc",
     ".lxd-mounts",
     ".udev",
-)  # folders of /dev that a container has of its own
+)
 
 
 def check_devices(host: HostConfig) -> None:
-    """Raises InvalidArgument for rules and permissions that make no sense."""
+    """Validate device mappings and cgroup rules. Raises InvalidArgument."""
     for rule in host.device_cgroup_rules:
         if not _RULE_PATTERN.fullmatch(rule):
             raise InvalidArgument(f"invalid device cgroup rule format: '{rule}'")
@@ -43,7 +44,7 @@ def check_devices(host: HostConfig) -> None:
 
 
 def oci_devices(host: HostConfig) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
-    """(linux.devices, linux.resources.devices). Raises InvalidArgument where a device is not there."""
+    """Return (linux.devices, linux.resources.devices). Raises InvalidArgument if a device does not exist."""
     if host.privileged:
         nodes = [oci_device_node(path, path) for path in _host_devices()]
         return nodes, [{"allow": True, "access": "rwm"}]
@@ -69,13 +70,13 @@ def device_cgroup_rule(kind: str, major: int | None, minor: int | None, access: 
 
 def _parse_rule(text: str) -> dict[str, Any]:
     found = _RULE_PATTERN.fullmatch(text)
-    assert found is not None  # check_devices() came before
+    assert found is not None  # already validated by check_devices()
     kind, major, minor, access = found.groups()
     return device_cgroup_rule(kind, None if major == "*" else int(major), None if minor == "*" else int(minor), access)
 
 
 def _expand_mapping(mapping: DeviceMapping) -> Iterator[tuple[str, str]]:
-    """(host path, path inside) of a device, or of all devices in a folder."""
+    """Yield (host path, container path) for a device, or for every device in a directory."""
     inside = mapping.path_in_container or mapping.path_on_host
     path = os.path.realpath(mapping.path_on_host)
     if not os.path.isdir(path):
@@ -107,7 +108,7 @@ def _is_device(path: str) -> bool:
 
 
 def oci_device_node(path: str, inside: str) -> dict[str, Any]:
-    """A device of the host as OCI describes it. Raises InvalidArgument where it is none."""
+    """Return the OCI description of a host device. Raises InvalidArgument if `path` is not a device."""
     try:
         status = os.stat(path)
     except OSError:

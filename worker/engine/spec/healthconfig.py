@@ -1,4 +1,4 @@
-"""Health checks as asked for: valid or not, and with Docker's defaults."""
+"""Validates health check settings and applies Docker's defaults."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _DEFAULT_DURATIONS = {"interval": 30.0, "timeout": 30.0, "start_period": 0.0, "s
 
 
 def validate_healthcheck(health: HealthConfig | None) -> None:
-    """Raises InvalidArgument."""
+    """Validate a health check. Raises InvalidArgument."""
     if health is None:
         return
     kind = health.test[:1]
@@ -27,7 +27,7 @@ def validate_healthcheck(health: HealthConfig | None) -> None:
 
 
 def health_warnings(health: HealthConfig | None) -> list[str]:
-    """A check of a kind that does not exist is none, as in Docker."""
+    """Return a warning if the check's type is unknown. As in Docker, such a check is ignored."""
     if health is None or not health.test or health.test[0] in ("NONE", *_TEST_TYPES):
         return []
     return [f"Unknown healthcheck type {health.test[0]!r} (expected 'CMD'): the container's health is not checked"]
@@ -38,7 +38,7 @@ def is_healthcheck_enabled(health: HealthConfig | None) -> bool:
 
 
 def healthcheck_seconds(health: HealthConfig, field: str) -> float:
-    """One of the durations, with its default."""
+    """Return the duration `field` in seconds, or its default if it is unset."""
     value: int = getattr(health, field)
     return value / 1e9 if value else _DEFAULT_DURATIONS[field]
 

@@ -1,7 +1,7 @@
-"""Links on the default bridge, which has no names: lines in /etc/hosts and variables, as Docker's `--link` makes them there.
+"""Implements Docker's `--link` on the default bridge, which has no DNS, through /etc/hosts entries and environment variables.
 
-A record keeps them as "ID:ALIAS", so that they survive a renaming. On user-defined networks a link is an alias that this container
-alone sees: the resolver's work.
+Records store links as "ID:ALIAS", so that they survive a rename. On user-defined networks, a link is a DNS alias that only the
+linking container sees, and the resolver handles it.
 """
 
 from __future__ import annotations
@@ -27,9 +27,10 @@ _BRIDGE = "bridge"
 def resolve_links(
     host: HostConfig, endpoints: dict[str, EndpointSettings], index: ContainerIndex
 ) -> tuple[HostConfig, dict[str, EndpointSettings]]:
-    """Where the links of a complete host config belong: there by ids, or to its network's endpoint.
+    """Resolve links to container IDs on the default bridge, or move them to the endpoint settings on other networks.
 
-    Raises InvalidArgument where the network is another's, or there is no such container.
+    `host` must have its defaults applied. Raises InvalidArgument if the network namespace is shared or a linked container does
+    not exist.
     """
     if not host.links:
         return host, endpoints
@@ -55,7 +56,7 @@ def _resolve_link_to_id(text: str, index: ContainerIndex) -> str:
 
 
 def linked_containers(container: Container, index: ContainerIndex) -> Iterator[tuple[str, Container]]:
-    """(alias, container) of those that are still there."""
+    """Yield (alias, container) for each link whose target still exists."""
     for text in container.host.links or ():
         id, _, alias = text.partition(":")
         if (other := index.find(id)) is not None:
@@ -63,12 +64,12 @@ def linked_containers(container: Container, index: ContainerIndex) -> Iterator[t
 
 
 def format_links(container: Container, index: ContainerIndex) -> list[str] | None:
-    """As inspect has them: "/db:/web/database"."""
+    """Return the links as inspect shows them: "/db:/web/database"."""
     return [f"/{other.name}:/{container.name}/{alias}" for alias, other in linked_containers(container, index)] or None
 
 
 def link_names(container: Container, index: ContainerIndex) -> list[str]:
-    """What others' links call it: "/web/database"."""
+    """Return the names that other containers' links give this one, such as "/web/database"."""
     parents = index.link_parents(container.id)
     return [
         f"/{parent.name}/{alias}"
@@ -79,7 +80,7 @@ def link_names(container: Container, index: ContainerIndex) -> list[str]:
 
 
 def link_hosts(container: Container, parts: ContainerDeps) -> tuple[ExtraHost, ...]:
-    """What /etc/hosts says of the linked containers that run."""
+    """Return the /etc/hosts entries for the running linked containers."""
     found: list[ExtraHost] = []
     for alias, other in linked_containers(container, parts.index):
         endpoint = _bridge_endpoint(parts, other)
@@ -95,7 +96,7 @@ def _bridge_endpoint(parts: ContainerDeps, container: Container) -> EndpointSett
 
 
 def link_environment(container: Container, parts: ContainerDeps) -> list[str]:
-    """NAME=VALUE of all links. Raises Conflict where a linked container does not run, or is not on the default bridge."""
+    """Return the NAME=VALUE variables of all links. Raises Conflict if a linked container is not running or not on the default bridge."""
     found: list[str] = []
     for alias, other in linked_containers(container, parts.index):
         if not other.running:
@@ -133,7 +134,7 @@ def _link_variables(name: str, address: str, other: Container) -> Iterator[str]:
 
 
 def _port_ranges(ports: Sequence[tuple[int, str]]) -> Iterator[tuple[tuple[int, str], tuple[int, str]]]:
-    """First and last of three and more ports in a row."""
+    """Yield the first and last port of each range of three or more consecutive ports."""
     breaks = [n + 1 for n, (one, next) in enumerate(pairwise(ports)) if next[0] != one[0] + 1]
     for begin, end in pairwise([0, *breaks, len(ports)]):
         if end - begin > 2:
@@ -141,14 +142,14 @@ def _port_ranges(ports: Sequence[tuple[int, str]]) -> Iterator[tuple[tuple[int, 
 
 
 def refresh_parent_hosts(parts: ContainerDeps, changed: Container) -> None:
-    """Tell those who are linked to a container of its new addresses."""
+    """Update /etc/hosts in the running containers that link to `changed`."""
     for parent in parts.index.link_parents(changed.id):
         if parent.active:
             parts.networks.set_links(parent.id, link_hosts(parent, parts))
 
 
 def find_link_target(index: ContainerIndex, ref: str) -> Container:
-    """The container that a link's name, "web/database", leads to. Raises NotFound."""
+    """Return the target of a link name such as "web/database". Raises NotFound."""
     name, _, alias = ref.strip("/").partition("/")
     for known, other in linked_containers(index.get(name), index):
         if known == alias:
@@ -157,7 +158,7 @@ def find_link_target(index: ContainerIndex, ref: str) -> Container:
 
 
 def remove_link(parts: ContainerDeps, ref: str) -> None:
-    """`docker rm --link web/database`. Raises InvalidArgument, NotFound."""
+    """Remove a link, as in `docker rm --link web/database`. Raises InvalidArgument, NotFound."""
     name, slash, alias = ref.strip("/").partition("/")
     if not slash:
         raise InvalidArgument("Conflict, cannot remove the default link name of the container")

@@ -1,6 +1,6 @@
-"""Log drivers and their options, checked. Writing, rotating and reading files is the runtime's, sending lines elsewhere worker/logdrivers'.
+"""Validates log drivers and their options. worker/runtime writes, rotates and reads the files, and worker/logdrivers forwards lines.
 
-The node keeps a log of every container whose driver is not none: `docker logs` reads it, whatever the driver.
+With any driver except none, the node keeps a local log, which `docker logs` reads.
 """
 
 from __future__ import annotations
@@ -35,14 +35,14 @@ _OPTIONS_BY_DRIVER: dict[str, tuple[str, ...]] = {
 }
 _SIZE_PATTERN = re.compile(r"(\d+)(?:([kmgt])i?b?|b)?", re.IGNORECASE)
 _UNIT_SHIFTS = {"": 0, "k": 10, "m": 20, "g": 30, "t": 40}
-_MAX_TAG_COST = 1_000_000  # what a tag's template may cost: some milliseconds
+_MAX_TAG_COST = 1_000_000  # template evaluation budget, a few milliseconds
 TAG_FIELDS = ("ID", "FullID", "Name", "ImageID", "ImageFullID", "ImageName", "DaemonName", "Command")
-_CONTROL_CHARS = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]+")  # a line break would begin a message of its own
-_LOCAL_MAX_SIZE, _LOCAL_MAX_FILES = 20 << 20, 5  # what Docker's local driver keeps unless told otherwise
+_CONTROL_CHARS = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]+")  # a line break would start a new message
+_LOCAL_MAX_SIZE, _LOCAL_MAX_FILES = 20 << 20, 5  # defaults of Docker's local driver
 
 
 class LogLimits(NamedTuple):
-    """`size` in bytes of one file, -1 unlimited; `files` kept, the present one included; `compress` all but that one."""
+    """Holds rotation limits: `size` in bytes per file (-1 for unlimited), `files` including the current one, `compress` for the rest."""
 
     size: int = -1
     files: int = 1
@@ -50,7 +50,7 @@ class LogLimits(NamedTuple):
 
 
 def complete_log_config(wanted: LogConfig, settings: Settings) -> LogConfig:
-    """With the daemon's defaults: its driver where none is named, its options where that driver is used. Raises InvalidArgument."""
+    """Validate a log config and apply the daemon's default driver and, for that driver, its default options. Raises InvalidArgument."""
     config = msgspec.structs.replace(wanted, type=wanted.type or settings.log_driver)
     if config.type == settings.log_driver != "none":
         config = msgspec.structs.replace(config, config={**settings.log_opts, **wanted.config})
@@ -61,7 +61,7 @@ def complete_log_config(wanted: LogConfig, settings: Settings) -> LogConfig:
             raise InvalidArgument(f"unknown log opt '{name}' for {config.type} log driver")
         _check_option(name, value)
     if config.type in LOG_DRIVERS:
-        LOG_DRIVERS[config.type][0](LogSource(id="", name=""), config.config)  # it judges its own
+        LOG_DRIVERS[config.type][0](LogSource(id="", name=""), config.config)  # each driver validates its own options
     limits = log_limits(config)
     if limits.compress and (limits.files < 2 or limits.size < 0):
         raise InvalidArgument("compress cannot be true when max-file is less than 2 or max-size is not set")
@@ -94,7 +94,7 @@ def _check_option(name: str, value: str) -> None:
 
 
 def log_limits(config: LogConfig) -> LogLimits:
-    """What rotation has to keep to; `config` is complete."""
+    """Return the rotation limits. `config` must have its defaults applied."""
     options = {name.removeprefix("cache-"): value for name, value in config.config.items()}
     local = config.type != "json-file"
     size = options.get("max-size", "")
@@ -107,15 +107,16 @@ def log_limits(config: LogConfig) -> LogLimits:
 
 
 def is_log_readable(config: LogConfig) -> bool:
-    """Whether `docker logs` shows what is logged."""
+    """Return whether `docker logs` can read the log."""
     return config.type != "none" and not bool_option(config.config, "cache-disabled")
 
 
 def expand_tag(text: str, fields: Mapping[str, str]) -> str:
-    """ "{{.Name}}/{{.ID}}" with `fields`, by name. Raises InvalidArgument."""
+    """Render a tag template such as "{{.Name}}/{{.ID}}" with `fields`. Raises InvalidArgument."""
     if "{{" not in text:
         return text
-    from common.template import DOCKER_FUNCTIONS, Rules, Template  # most containers need none
+    # imported lazily, as most containers have no template
+    from common.template import DOCKER_FUNCTIONS, Rules, Template
 
     return _CONTROL_CHARS.sub(" ", Template(text, Rules(DOCKER_FUNCTIONS, _MAX_TAG_COST, strict=True)).render(fields))
 
@@ -123,7 +124,7 @@ def expand_tag(text: str, fields: Mapping[str, str]) -> str:
 def _check_tag(text: str) -> None:
     from common.template import TemplateArgumentError
 
-    with suppress(TemplateArgumentError):  # by the fields' values, which shows when the container starts
+    with suppress(TemplateArgumentError):  # depends on field values, which are known only at start
         expand_tag(text, dict.fromkeys(TAG_FIELDS, ""))
 
 
@@ -135,7 +136,7 @@ def _parse_size(text: str) -> int:
 
 
 def log_attributes(container: Container) -> dict[str, str]:
-    """The labels and variables that a container's log is to show: by the options labels, labels-regex, env, env-regex."""
+    """Return the labels and variables selected by the log options labels, labels-regex, env and env-regex."""
     config = container.config
     environment = dict(entry.split("=", 1) for entry in config.env if "=" in entry)
     return _select_attributes(container, "labels", config.labels) | _select_attributes(container, "env", environment)
@@ -147,12 +148,12 @@ def _select_attributes(container: Container, option: str, values: dict[str, str]
     try:
         expressions = RegexSet(filter(None, [options.get(f"{option}-regex")]))
         return {k: v for k, v in values.items() if k in names or expressions.matches(k)}
-    except InvalidArgument:  # they take too long
+    except InvalidArgument:  # the regular expression took too long
         return {k: v for k, v in values.items() if k in names}
 
 
 def log_tag(container: Container, default: str = "") -> str:
-    """The option tag with its fields filled in."""
+    """Return the container's expanded `tag` log option."""
     record = container.record
     fields = {
         "ID": record.id[:12],

@@ -1,4 +1,4 @@
-"""A container's config completed by its image's, as Docker merges them."""
+"""Merges a container's config with its image's config by Docker's rules."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ DEFAULT_PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bi
 
 
 def merge_image_config(user: ContainerConfig, image: ContainerConfig) -> ContainerConfig:
-    """The user's words win. The image's command counts only where the user gave neither command nor entrypoint."""
+    """Merge the configs, preferring the user's values. The image's command applies only if the user set no command and no entrypoint."""
     changes: dict[str, Any] = {
         "user": user.user or image.user,
         "exposed_ports": {**image.exposed_ports, **user.exposed_ports},
@@ -39,7 +39,7 @@ def merge_image_config(user: ContainerConfig, image: ContainerConfig) -> Contain
 
 
 def _merge_image_env(user: list[str], image: list[str]) -> list[str]:
-    """The user's variables, then those of the image that the user did not name."""
+    """Return the user's variables, followed by the image's variables that the user did not set."""
     named = {text.partition("=")[0] for text in user}
     return [*user, *(text for text in image if text.partition("=")[0] not in named)]
 
@@ -54,14 +54,14 @@ def _merge_healthcheck(user: HealthConfig | None, image: HealthConfig | None) ->
 
 
 def merge_env(one: list[str], other: list[str]) -> list[str]:
-    """Two lists of NAME=VALUE; the other's words win."""
+    """Merge two NAME=VALUE lists. `other` takes precedence."""
     return [f"{name}={value}" for name, value in dict(text.split("=", 1) for text in (*one, *other)).items()]
 
 
 def build_environment(config: ContainerConfig, hostname: str, home: str) -> list[str]:
-    """The first process's environment: PATH, HOSTNAME, TERM where there is a terminal, then the config's.
+    """Return the main process's environment: PATH, HOSTNAME, TERM if there is a terminal, then the config's variables.
 
-    As in Docker, a variable without "=" is taken away, and HOME is the user's where it would be missing or empty.
+    As in Docker, an entry without "=" unsets the variable, and a missing or empty HOME defaults to `home`.
     """
     found = dict(text.partition("=")[::2] for text in (DEFAULT_PATH, f"HOSTNAME={hostname}"))
     if config.tty:

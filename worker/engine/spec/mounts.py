@@ -1,6 +1,7 @@
-"""What a container is to see of the host, of volumes and of memory: parsed from -v, --mount, --volumes-from, --tmpfs, VOLUME.
+"""Parses a container's mounts from -v, --mount, --volumes-from, --tmpfs and VOLUME.
 
-Pure but for one look whether a bind's source exists. Making volumes and mounts is others' work (creation.py, mountplan.py).
+The only I/O is checking that a bind source exists. worker/engine/lifecycle/creation.py creates the volumes, and
+worker/engine/bundle/mountplan.py mounts them.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from worker.volumes.base import ANONYMOUS_LABEL, check_driver
 _DOCKER_SOCKET_PATHS = ("/var/run/docker.sock", "/run/docker.sock")
 _PROPAGATIONS = ("private", "rprivate", "shared", "rshared", "slave", "rslave")
 _CONSISTENCIES = ("", "default", "consistent", "cached", "delegated")
+# SELinux relabeling, and hints for other operating systems
 _IGNORED_MODES = (
     "z",
     "Z",
@@ -30,13 +32,16 @@ _IGNORED_MODES = (
     "cached",
     "delegated",
     "default",
-)  # labels of SELinux; hints for other systems
-MOUNT_PATH_LABEL = "shoal.path"  # the label with a volume's place, where it outlives its container
+)
+MOUNT_PATH_LABEL = "shoal.path"  # mount destination of an anonymous volume that outlives its container
 
 
 class InheritedStorage(NamedTuple):
-    """For anonymous volumes that outlive their containers: labels, and the names of those that are there already, by their places.
-    `root`: the ended container whose own files and host name the new one goes on with."""
+    """Describes what a new container inherits from its predecessor.
+
+    `labels` are set on anonymous volumes that outlive their container, and `names` maps mount destinations to the existing ones.
+    `root` is the exited container whose writable layer and hostname are taken over.
+    """
 
     labels: Mapping[str, str]
     names: Mapping[str, str] = {}
@@ -48,10 +53,10 @@ def parse_mounts(
     host: HostConfig,
     mounts_of: Callable[[str], Sequence[MountPoint]],
 ) -> tuple[MountPoint, ...]:
-    """All mount points of a new container, by destination. `mounts_of`: those of another container, by name.
+    """Return all mount points of a new container, sorted by destination. `mounts_of` returns those of another container by name.
 
-    Later sources give way to earlier ones only where they are implicit (an image's VOLUME, --volumes-from); two explicit ones
-    for one destination are an InvalidArgument.
+    Explicit mounts override implicit ones (an image's VOLUME, --volumes-from). Raises InvalidArgument if two explicit mounts have
+    the same destination.
     """
     binds = [_parse_bind(text) for text in host.binds or ()]
     explicit = [
@@ -70,26 +75,26 @@ def parse_mounts(
 
 
 def _check_volume_driver(driver: str, points: Iterable[MountPoint]) -> None:
-    """--volume-driver is for the volumes of -v and VOLUME alone; as in Docker, any name will do where there are none."""
+    """Validate --volume-driver, which applies only to -v and VOLUME volumes. As in Docker, any name is accepted if there are none."""
     if any(point.type == "volume" for point in points):
         check_driver(driver)
 
 
 def parse_file_mounts(files: Iterable[Mount], mounts: Sequence[MountPoint]) -> tuple[MountPoint, ...]:
-    """A task's files, which may not lie where its `mounts` are. Raises InvalidArgument."""
+    """Parse the mounts of a task's secrets and configs. Raises InvalidArgument if one has the same destination as one of `mounts`."""
     points = tuple(_parse_mount(file) for file in files)
     _check_unique_destinations([*mounts, *points])
     return points
 
 
 def without_recursive_read_only(point: MountPoint) -> MountPoint:
-    """The same, but what is mounted below a read-only bind stays writable, unless that was refused in so many words."""
+    """Leave the submounts of a read-only bind writable, unless recursive read-only was forced."""
     plain = point.type == "bind" and not point.rw and point.recursive_read_only != "force"
     return msgspec.structs.replace(point, recursive_read_only="off") if plain else point
 
 
 def inherit_volume(point: MountPoint, heritage: InheritedStorage) -> MountPoint:
-    """An anonymous volume as one that is there already, or that stays for those who come later."""
+    """Turn an anonymous volume into one that outlives the container, reusing the predecessor's volume if there is one."""
     if not point.anonymous or point.driver_options:
         return point
     labels = {**point.labels, **heritage.labels, MOUNT_PATH_LABEL: point.destination, ANONYMOUS_LABEL: ""}
@@ -98,13 +103,13 @@ def inherit_volume(point: MountPoint, heritage: InheritedStorage) -> MountPoint:
 
 
 def anonymous_volume(destination: str, **changes: object) -> MountPoint:
-    """A new volume with a random name, which `docker rm -v` removes."""
+    """Return the mount of a new volume with a random name, which `docker rm -v` removes."""
     values = {"type": "volume", "destination": destination, "driver": "local", "anonymous": True, "name": ids.hex_id()}
     return MountPoint(**{**values, **changes})  # type: ignore[arg-type]
 
 
 def _parse_bind(text: str) -> MountPoint:
-    """SOURCE:DESTINATION[:MODE], as `docker run -v` takes it; DESTINATION alone is an anonymous volume."""
+    """Parse SOURCE:DESTINATION[:MODE] from `docker run -v`. DESTINATION alone is an anonymous volume."""
     parts = text.split(":")
     if len(parts) > 3 or not all(parts):
         raise InvalidArgument(f"invalid volume specification: '{text}'")
@@ -166,7 +171,7 @@ def _propagation(options: Iterable[str]) -> str:
 
 
 def check_destination(path: str) -> str:
-    """A clean absolute path inside the container. Raises InvalidArgument."""
+    """Return the normalized absolute container path. Raises InvalidArgument."""
     if not path.startswith("/") or "\0" in path:
         raise InvalidArgument(f"invalid mount path: '{path}' mount path must be absolute")
     clean = "/" + normpath(path).lstrip("/")
@@ -200,7 +205,7 @@ def _invalid_mount_error(mount: Mount, reason: str) -> InvalidArgument:
 
 
 def missing_source_message(source: str) -> str:
-    """What is said of a bind whose source is not there."""
+    """Return the error message for a bind source that does not exist."""
     said = f"bind source path does not exist: {source}"
     if source not in _DOCKER_SOCKET_PATHS:
         return said
@@ -310,7 +315,7 @@ def _parse_tmpfs(destination: str, text: str) -> MountPoint:
 
 
 def _volumes_from(texts: Iterable[str], mounts_of: Callable[[str], Sequence[MountPoint]]) -> Iterator[MountPoint]:
-    """CONTAINER[:MODE]: its binds and volumes, writable there and here unless MODE says ro."""
+    """Yield the non-tmpfs mounts of each CONTAINER[:MODE]. A mount is writable if it is writable there and MODE is not ro."""
     for text in texts:
         container, _, mode = text.partition(":")
         if not container or mode not in ("", "ro", "rw", "z", "Z"):

@@ -1,4 +1,4 @@
-"""Which namespaces a container has of its own, shares with the host or joins of another container."""
+"""Determines which namespaces a container creates, shares with the host or joins from another container."""
 
 from __future__ import annotations
 
@@ -21,20 +21,23 @@ _UTS_SYSCTLS = ("kernel.domainname",)
 
 
 def joined_container_ref(mode: str) -> str:
-    """The container that a mode like "container:web" names; "" for other modes."""
+    """Return the container named by a mode such as "container:web", or "" for other modes."""
     return mode.removeprefix(_CONTAINER_MODE_PREFIX) if mode.startswith(_CONTAINER_MODE_PREFIX) else ""
 
 
 def has_private_cgroupns(host: HostConfig, default: str = "") -> bool:
-    """`default` is the daemon's setting. Docker's own default: a namespace of its own with cgroup v2, the host's with v1, which
-    privileged containers have there in any case."""
+    """Return whether the container gets its own cgroup namespace. `default` is the daemon's setting.
+
+    If neither sets a mode, Docker's default applies: private on cgroup v2 and host on v1. On v1, privileged containers ignore
+    `default`.
+    """
     modern = cgroup_hierarchies().version == 2
     mode = host.cgroupns_mode or (default if modern or not host.privileged else "")
     return mode == "private" or (not mode and modern)
 
 
 def check_namespace_modes(config: ContainerConfig, host: HostConfig) -> None:
-    """Raises InvalidArgument for modes that do not exist or exclude each other."""
+    """Raise InvalidArgument for unknown or conflicting namespace modes."""
     _check_mode("PID", host.pid_mode, ("", "private", "host"))
     _check_mode("IPC", host.ipc_mode, ("", "private", "shareable", "host", "none"))
     _check_mode("UTS", host.uts_mode, ("", "private", "host"), join=False)
@@ -50,7 +53,7 @@ def check_namespace_modes(config: ContainerConfig, host: HostConfig) -> None:
 
 
 def check_userns_compatible(host: HostConfig, settings: Settings) -> None:
-    """What only the machine's own root may. Raises InvalidArgument, in Docker's words."""
+    """Raise InvalidArgument, with Docker's message, for options that need the host's root while user namespaces are enabled."""
     if not settings.userns_remap or host.userns_mode == "host":
         return
     if host.privileged:
@@ -81,9 +84,9 @@ def _check_shared_network(config: ContainerConfig, host: HostConfig) -> None:
 
 
 def oci_namespaces(host: HostConfig, index: ContainerIndex, network: str | None) -> list[dict[str, Any]]:
-    """linux.namespaces; `network` is the path of the namespace to join, None for the daemon's own.
+    """Return linux.namespaces. `network` is the path of the network namespace to join, or None for the daemon's own.
 
-    Raises NotFound and Conflict where a container that is to be joined is not there or does not run.
+    Raises as `get_namespace_donor` does if a container to join is missing or not running.
     """
     found: list[dict[str, Any]] = [{"type": "mount"}]
     for kind, mode in (("pid", host.pid_mode), ("ipc", host.ipc_mode), ("uts", host.uts_mode)):
@@ -101,9 +104,10 @@ def _join_path(index: ContainerIndex, kind: str, ref: str) -> dict[str, str]:
 
 
 def get_namespace_donor(index: ContainerIndex, ref: str, kind: str) -> Container:
-    """A container whose namespace of this kind can be joined.
+    """Return the running container whose `kind` namespace is to be joined.
 
-    Raises NotFound, and where it does not run, Conflict for a network and ShoalError for the others, as Docker does.
+    Raises NotFound. If it is not running, raises Conflict for the network namespace and ShoalError for the others, as Docker
+    does.
     """
     other = index.get(ref)
     if not other.running:
@@ -113,7 +117,7 @@ def get_namespace_donor(index: ContainerIndex, ref: str, kind: str) -> Container
 
 
 def ipc_donor(index: ContainerIndex, host: HostConfig) -> Container | None:
-    """The container whose IPC namespace and /dev/shm are joined. Raises Conflict where it does not share them."""
+    """Return the container whose IPC namespace and /dev/shm are joined, if any. Raises Conflict if they are not shareable."""
     ref = joined_container_ref(host.ipc_mode)
     if not ref:
         return None
@@ -126,7 +130,7 @@ def ipc_donor(index: ContainerIndex, host: HostConfig) -> Container | None:
 
 
 def check_sysctls(host: HostConfig) -> None:
-    """Raises InvalidArgument for a parameter of the whole machine, or of a namespace that is shared."""
+    """Raise InvalidArgument for a sysctl that is not namespaced or whose namespace is shared."""
     for name in host.sysctls:
         plain = name.replace("/", ".")
         if plain.startswith("net."):

@@ -1,4 +1,4 @@
-"""A container's wishes in the network's words, and what it got back: SandboxSpec, and the files to mount from a sandbox."""
+"""Translates a container's network settings into a SandboxSpec, and a sandbox into the files to mount."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from worker.network.base import Attachment, ExtraHost, Networks, Sandbox, Sandbo
 
 
 def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], users: str = "") -> SandboxSpec:
-    """What networks.open() takes."""
+    """Return the spec to pass to `networks.open()`."""
     config, host = container.config, container.host
     return SandboxSpec(
         container_id=container.id,
@@ -38,7 +38,7 @@ def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], users: str 
 async def open_sandbox(
     container: Container, index: ContainerIndex, networks: Networks, links: tuple[ExtraHost, ...], users: str = ""
 ) -> Sandbox:
-    """The container's own sandbox, or that of the container whose network it shares. Raises NotFound, Conflict."""
+    """Open the container's sandbox, or return that of the container whose network it shares. Raises NotFound, Conflict."""
     if not (ref := joined_container_ref(container.host.network_mode)):
         return await networks.open(sandbox_spec(container, links, users))
     other = get_namespace_donor(index, ref, "network")
@@ -51,12 +51,12 @@ async def open_sandbox(
 
 
 def netns_path(sandbox: Sandbox) -> str | None:
-    """The network namespace to join; None for the host's."""
+    """Return the path of the network namespace to join, or None for the host's."""
     return None if "host" in sandbox.endpoints else str(sandbox.path)
 
 
 def canonical_network_name(name: str, networks: Networks) -> str:
-    """A network's name for its name or id; a network that is not there yet keeps the word it was called by."""
+    """Resolve a network name or ID to its name. A network that does not exist yet keeps the given reference."""
     try:
         return networks.lookup(name).name
     except NotFound:
@@ -64,7 +64,7 @@ def canonical_network_name(name: str, networks: Networks) -> str:
 
 
 def sandbox_file_mounts(sandbox: Sandbox) -> list[dict[str, Any]]:
-    """resolv.conf, hostname and hosts."""
+    """Return the bind mounts for /etc/resolv.conf, /etc/hostname and /etc/hosts."""
     files = (
         ("/etc/resolv.conf", sandbox.resolv_conf),
         ("/etc/hostname", sandbox.hostname),

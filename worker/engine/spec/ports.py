@@ -1,4 +1,4 @@
-"""Exposed and published ports: "80/tcp" keys, host ports and ranges, parsed and checked. Binding them is the network's."""
+"""Parses and validates exposed and published ports, including ranges. worker/network binds them."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _PROTOCOLS = ("tcp", "udp", "sctp")
 
 
 def parse_port(text: str) -> tuple[int, str]:
-    """ "80", "80/tcp" → (80, "tcp"). Raises InvalidArgument."""
+    """Parse "80" or "80/tcp" into (80, "tcp"). Raises InvalidArgument."""
     number, _, protocol = text.partition("/")
     protocol = protocol.lower() or "tcp"
     if protocol not in _PROTOCOLS:
@@ -28,7 +28,7 @@ def _parse_port_number(number: str, text: str, *, least: int) -> int:
 
 
 def exposed_ports(config: ContainerConfig) -> list[tuple[int, str]]:
-    """All exposed ports; a key may be a range ("8000-8010/tcp"). Raises InvalidArgument."""
+    """Return all exposed ports, expanding ranges such as "8000-8010/tcp". Raises InvalidArgument."""
     found = []
     for text in config.exposed_ports:
         numbers, _, protocol = text.partition("/")
@@ -42,7 +42,7 @@ def exposed_ports(config: ContainerConfig) -> list[tuple[int, str]]:
 
 
 def port_mappings(config: ContainerConfig, host: HostConfig) -> tuple[PortMapping, ...]:
-    """What to publish. Raises InvalidArgument."""
+    """Return the ports to publish. Raises InvalidArgument."""
     found = [
         mapping
         for text, bindings in host.port_bindings.items()
@@ -74,7 +74,7 @@ def _parse_binding(number: int, protocol: str, binding: PortBinding) -> Iterator
 
 
 def normalize_exposed_ports(config: ContainerConfig, host: HostConfig) -> dict[str, dict[str, object]]:
-    """ExposedPorts in their one spelling, with every published port among them."""
+    """Return ExposedPorts in canonical form, with every published port added."""
     texts = [f"{number}/{protocol}" for number, protocol in exposed_ports(config)]
     texts += ["{}/{}".format(*parse_port(text)) for text in host.port_bindings]
     return {text: {} for text in dict.fromkeys(texts)}

@@ -1,4 +1,4 @@
-"""Limits of a container: checked as Docker checks them, completed, and what the machine cannot do said in warnings."""
+"""Validates a container's resource limits as Docker does, applies defaults, and warns about limits that the host does not support."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from worker.engine.spec.ulimits import clamp_ulimits
 from worker.runtime.cgroups import cgroup_hierarchies, read_cgroup_file
 
 _MIN_MEMORY = 6 << 20
-_MAX_CPU_SHARES = 262_144  # the kernel's own limit
+_MAX_CPU_SHARES = 262_144  # the kernel's limit
 _WINDOWS_ONLY_FIELDS = ("cpu_count", "cpu_percent", "io_maximum_iops", "io_maximum_bandwidth")
-_BLOCK_IO_FILES = {  # field → its file with cgroup v1, with v2, and what it is
+_BLOCK_IO_FILES = {  # field → cgroup v1 file, v2 file, description
     "blkio_weight": ("blkio.weight", "io.weight", "Block I/O weight"),
     "blkio_weight_device": ("blkio.weight_device", "io.weight", "Block I/O weight_device"),
     "blkio_device_read_bps": ("blkio.throttle.read_bps_device", "io.max", "BPS Block I/O read limit"),
@@ -32,7 +32,7 @@ _CPUSET_PATTERN = re.compile(r"\d+(-\d+)?(,\d+(-\d+)?)*")
 
 
 def complete_resources(resources: Resources) -> tuple[Resources, list[str]]:
-    """The limits that can be had, and warnings about the rest. Raises InvalidArgument, Unsupported."""
+    """Return the limits that the host supports and warnings about the rest. Raises InvalidArgument, Unsupported."""
     warnings: list[str] = []
     _check_supported(resources)
     _check_memory(resources)
@@ -113,7 +113,7 @@ def _check_cpuset(name: str, kind: str, text: str, available: str) -> None:
 
 
 def _parse_cpuset(text: str) -> set[int]:
-    """ "0-2,5" → {0, 1, 2, 5}. Numbers beyond any machine's are not expanded."""
+    """Parse "0-2,5" into {0, 1, 2, 5}. Implausibly large ranges are truncated."""
     found: set[int] = set()
     for part in text.split(","):
         first, _, last = part.partition("-")
@@ -154,7 +154,7 @@ def _check_block_devices(paths: Iterable[str]) -> None:
 
 def _memory_changes(resources: Resources, warnings: list[str]) -> dict[str, object]:
     changes: dict[str, object] = {}
-    if resources.memory_swappiness == -1:  # clients' word for "as the machine has it"
+    if resources.memory_swappiness == -1:  # clients send -1 for the host's default
         changes["memory_swappiness"] = None
     if resources.memory > 0 and not _has_cgroup_file("memory", "memory.memsw.limit_in_bytes", "memory.swap.max"):
         warnings.append(
@@ -178,7 +178,7 @@ def _memory_changes(resources: Resources, warnings: list[str]) -> dict[str, obje
 
 
 def _has_cgroup_file(controller: str, v1_file: str, v2_file: str) -> bool:
-    """Whether the kernel has a limit's file; a `v2_file` of "" is in no kernel."""
+    """Return whether the kernel has a limit's control file. A `v2_file` of "" means that cgroup v2 has no equivalent."""
     where = cgroup_hierarchies()
     if where.version == 1:
         return controller in where.v1 and (where.v1[controller] / v1_file).exists()
@@ -186,7 +186,10 @@ def _has_cgroup_file(controller: str, v1_file: str, v2_file: str) -> bool:
 
 
 def _has_v2_file(mount: Path, file: str) -> bool:
-    """The root group has no limits: any group below tells, once their controller is on for them, as the first container makes it."""
+    """Return whether cgroup v2 has a control file. The root cgroup has no limit files, so check its children.
+
+    Until the first container enables the controller for them, check only that the controller is available.
+    """
     controller = file.partition(".")[0]
     if controller in read_cgroup_file(mount / "cgroup.subtree_control").split():
         return next(mount.glob(f"*/{file}"), None) is not None or not any(mount.glob("*/"))
@@ -194,7 +197,7 @@ def _has_v2_file(mount: Path, file: str) -> bool:
 
 
 def _block_io_changes(resources: Resources, warnings: list[str]) -> dict[str, object]:
-    """What the kernel's block I/O controller lacks is discarded, as Docker does it."""
+    """Discard the block I/O limits that the kernel does not support, as Docker does."""
     changes: dict[str, object] = {}
     for field, (v1_file, v2_file, what) in _BLOCK_IO_FILES.items():
         value = getattr(resources, field)

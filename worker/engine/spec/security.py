@@ -1,4 +1,4 @@
-"""SecurityOpt parsed: seccomp, no-new-privileges, AppArmor, labels, paths that are hidden or read-only."""
+"""Parses SecurityOpt: seccomp, no-new-privileges, AppArmor, SELinux labels, and masked and read-only paths."""
 
 from __future__ import annotations
 
@@ -24,18 +24,18 @@ _DEFAULT_READ_ONLY_PATHS = ("/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "
 
 
 class SecurityOptions(NamedTuple):
-    """`seccomp`: None is the default profile. `apparmor`: a profile's name, "" where the machine has no AppArmor."""
+    """Holds parsed security options. `seccomp` is None for the default profile; `apparmor` is "" if the host has no AppArmor."""
 
     seccomp: dict[str, Any] | Literal["unconfined"] | None = None
     no_new_privileges: bool = False
     apparmor: str = ""
     unmasked: bool = False
     writable_cgroups: bool = False
-    labels: Mapping[str, str] = {}  # for SELinux, by selinux.WORDS; "disable" for none
+    labels: Mapping[str, str] = {}  # SELinux options, keyed by selinux.LABEL_FIELDS or "disable"
 
 
 def parse_security(host: HostConfig) -> SecurityOptions:
-    """Raises InvalidArgument, Unsupported. A privileged container has no seccomp profile unless it asks for one."""
+    """Parse the security options. A privileged container has no seccomp profile by default. Raises InvalidArgument, Unsupported."""
     values: dict[str, Any] = {"seccomp": "unconfined"} if host.privileged else {}
     values["apparmor"] = default_apparmor(host)
     for option in host.security_opt or ():
@@ -58,7 +58,7 @@ def parse_security(host: HostConfig) -> SecurityOptions:
 
 
 def _split_option(option: str) -> tuple[str, str]:
-    """ "name=value", or the older "name:value"."""
+    """Split "name=value" or the legacy "name:value"."""
     name, separator, value = option.partition("=")
     if not separator:
         name, separator, value = option.partition(":")
@@ -96,7 +96,7 @@ def _parse_seccomp(value: str) -> dict[str, Any] | Literal["unconfined"] | None:
 
 
 def default_apparmor(host: HostConfig) -> str:
-    """The profile of a container that asks for none."""
+    """Return the AppArmor profile for a container that does not request one."""
     if not apparmor.is_supported():
         return ""
     return apparmor.UNCONFINED if host.privileged else apparmor.DEFAULT_PROFILE
@@ -118,7 +118,7 @@ def masked_paths(host: HostConfig, security: SecurityOptions) -> list[str]:
 
 @cache
 def _thermal_throttle_paths() -> list[str]:
-    """What tells of each processor's heat, and so of the work of others."""
+    """Return the CPU thermal throttling paths, which leak information about other workloads."""
     found = map(str, Path("/sys/devices/system/cpu").glob("cpu*/thermal_throttle"))
     return sorted(found, key=lambda path: (len(path), path))
 
@@ -130,8 +130,11 @@ def read_only_paths(host: HostConfig, security: SecurityOptions) -> list[str]:
 
 
 def choose_selinux_labels(host: HostConfig, parts: ContainerDeps) -> SelinuxLabels:
-    """Who may do everything on the machine, or is in its namespaces, runs as the daemon does. Who joins another container has its label:
-    else the two could not reach each other. Raises Unsupported where labels are asked for and are not in use."""
+    """Choose a container's SELinux labels. Raises Unsupported if labels are requested but SELinux is not in use.
+
+    A container that is privileged or in the host's PID or IPC namespace runs with the daemon's label. One that joins another
+    container gets that container's label, so that the two can communicate.
+    """
     wishes = parse_security(host).labels
     if not selinux.is_enabled(parts.settings):
         if wishes.keys() - {"disable"}:

@@ -1,4 +1,4 @@
-"""Options of in-memory file systems, as --tmpfs and --mount type=tmpfs take them."""
+"""Parses the options of --tmpfs and --mount type=tmpfs."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ _VALUE_OPTION_PATTERN = re.compile(
 
 
 def parse_tmpfs_options(text: str) -> tuple[str, ...]:
-    """ "size=64m,exec" over Docker's defaults. Raises InvalidArgument."""
+    """Apply options such as "size=64m,exec" over Docker's defaults. Raises InvalidArgument."""
     return _merge_options(_DEFAULT_OPTIONS, text.split(",") if text else ())
 
 
 def tmpfs_mount_options(options: TmpfsOptions | None, *, read_only: bool) -> tuple[str, ...]:
-    """A mount's TmpfsOptions: size in bytes, mode as a number, further options as [name] or [name, value]."""
+    """Convert TmpfsOptions (size in bytes, numeric mode, and [name] or [name, value] entries) to mount options."""
     chosen = [*_DEFAULT_OPTIONS, "ro" if read_only else "rw"]
     if options is None:
         return tuple(chosen)
@@ -37,7 +37,7 @@ def tmpfs_mount_options(options: TmpfsOptions | None, *, read_only: bool) -> tup
 
 
 def _merge_options(base: Sequence[str], options: Iterable[str]) -> tuple[str, ...]:
-    """Each option takes its opposite in what came before away."""
+    """Append `options` to `base`. Each option removes its opposite from the earlier ones."""
     chosen = list(base)
     for option in options:
         if option not in _FLAGS and not _VALUE_OPTION_PATTERN.fullmatch(option):

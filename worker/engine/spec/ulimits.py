@@ -1,4 +1,4 @@
-"""Resource limits of processes (ulimits): Docker's names, clamped to what this daemon may give."""
+"""Validates ulimits by Docker's names and clamps them to what the daemon is allowed to grant."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ _ULIMIT_NAMES = (
     "sigpending", "stack",
 )  # fmt: skip
 _LIMIT_NUMBERS = {"locks": 10, "sigpending": 11, "msgqueue": 12, "nice": 13, "rtprio": 14, "rttime": 15}
-_CAP_SYS_RESOURCE = 24  # the capability's number
-_MIN_RUNTIME_NOFILE = 64  # descriptors: crun limits itself first, and then opens its files
-# What a service of systemd's gets. The daemon's own limit is higher, and there are programs that touch every descriptor they may have.
+_CAP_SYS_RESOURCE = 24  # capability number
+_MIN_RUNTIME_NOFILE = 64  # descriptors; crun applies the limit before it opens its own files
+# The default for a systemd service. The daemon's own limit is higher, and some programs iterate over every possible descriptor.
 _DEFAULT_NOFILE = Ulimit(name="nofile", soft=1024, hard=524288)
 
 
 def clamp_ulimits(wanted: Sequence[Ulimit], warnings: list[str]) -> list[Ulimit]:
-    """The limits that can be set, with a warning for each that had to be lowered. -1 is unlimited. Raises InvalidArgument."""
+    """Return the limits that can be set, adding a warning for each one that was lowered. -1 is unlimited. Raises InvalidArgument."""
     return [_clamp(limit, warnings) for limit in wanted]
 
 
@@ -43,7 +43,7 @@ def _clamp(limit: Ulimit, warnings: list[str]) -> Ulimit:
 
 
 def oci_rlimits(limits: Iterable[Ulimit]) -> list[dict[str, object]]:
-    """OCI's process.rlimits; one below what the runtime itself needs is for `tighten`."""
+    """Return OCI's process.rlimits. A nofile limit too low for the runtime is raised here and set later by `apply_low_nofile_limit`."""
     given = {"nofile": _default_nofile()} | {limit.name: limit for limit in limits}
     return [
         {"type": f"RLIMIT_{limit.name.upper()}", "soft": limit.soft % 2**64, "hard": limit.hard % 2**64}
@@ -69,7 +69,7 @@ def _is_below_runtime_minimum(limit: Ulimit) -> bool:
 
 
 def apply_low_nofile_limit(pid: int, limits: Iterable[Ulimit]) -> None:
-    """Give a process that the runtime has made the limits which the runtime could not have worked under."""
+    """Set a nofile limit that the runtime could not have worked under on the process it created."""
     for limit in filter(_is_below_runtime_minimum, limits):
         with suppress(ProcessLookupError):
             resource.prlimit(pid, resource.RLIMIT_NOFILE, (limit.soft, limit.hard))

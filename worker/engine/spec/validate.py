@@ -1,4 +1,4 @@
-"""Judging and completing what a user asks for, before anything is made. Resources, mounts and ports have their own modules."""
+"""Validates a create request and applies defaults before anything is created. Resources, mounts and ports have their own modules."""
 
 from __future__ import annotations
 
@@ -38,9 +38,9 @@ _RESTART_POLICIES = ("", "no", "always", "unless-stopped", "on-failure")
 
 
 def complete_config(config: ContainerConfig, host: HostConfig, id: str) -> ContainerConfig:
-    """A merged config with its host name and ports; raises InvalidArgument, Unsupported."""
+    """Validate a merged config and fill in its hostname and exposed ports. Raises InvalidArgument, Unsupported."""
     _check_config(config)
-    if b"\\u0000" in msgspec.json.encode((config, host)):  # far cheaper than a walk through all fields
+    if b"\\u0000" in msgspec.json.encode((config, host)):  # much cheaper than walking all fields
         _reject_nul((config, host))
     validate_healthcheck(config.healthcheck)
     own_name = host.network_mode != "host" and host.uts_mode != "host" and not joined_container_ref(host.network_mode)
@@ -72,7 +72,7 @@ def _check_config(config: ContainerConfig) -> None:
 
 
 def _reject_nul(value: object) -> None:
-    """The kernel ends every text at a NUL: what lies behind it would be ignored."""
+    """Reject NUL characters anywhere in `value`, because the kernel would silently truncate the string there."""
     if isinstance(value, str):
         if "\0" in value:
             raise InvalidArgument(f"invalid text {value!r}: a NUL character cannot be part of it")
@@ -86,7 +86,7 @@ def _reject_nul(value: object) -> None:
 
 
 def complete_host_config(config: ContainerConfig, host: HostConfig, settings: Settings) -> tuple[HostConfig, list[str]]:
-    """The host config with its defaults, and warnings. `config` is merged. Raises InvalidArgument, Unsupported."""
+    """Return the host config with defaults applied, and warnings. `config` must be merged. Raises InvalidArgument, Unsupported."""
     _check_supported(host, settings)
     check_namespace_modes(config, host)
     check_userns_compatible(host, settings)
@@ -141,7 +141,7 @@ def _check_supported(host: HostConfig, settings: Settings) -> None:
 
 
 def check_restart_policy(policy: RestartPolicy, *, auto_remove: bool) -> None:
-    """Raises InvalidArgument."""
+    """Validate a restart policy. Raises InvalidArgument."""
     if policy.name not in _RESTART_POLICIES:
         raise InvalidArgument(
             f"invalid restart policy: unknown policy '{policy.name}'; use one of {', '.join(_RESTART_POLICIES[1:])}"
@@ -155,7 +155,7 @@ def check_restart_policy(policy: RestartPolicy, *, auto_remove: bool) -> None:
 
 
 def parse_signal(text: str) -> int:
-    """ "SIGTERM", "term", "15", "RTMIN+3" → the number. Raises InvalidArgument."""
+    """Parse a signal such as "SIGTERM", "term", "15" or "RTMIN+3" into its number. Raises InvalidArgument."""
     if text.isascii() and text.isdecimal() and 0 < int(text) < signal.NSIG:
         return int(text)
     name = text.upper().removeprefix("SIG")
@@ -171,7 +171,7 @@ def parse_signal(text: str) -> int:
 def requested_endpoints(
     networking: NetworkingConfig, config: ContainerConfig, host: HostConfig
 ) -> dict[str, EndpointSettings]:
-    """The wished endpoints by network, as named by the user; the network mode's network is always among them."""
+    """Return the endpoint settings by network, as the user named it. The network of the network mode is always included."""
     wanted = {name: settings or EndpointSettings() for name, settings in networking.endpoints_config.items()}
     if host.network_mode == "host" or joined_container_ref(host.network_mode):
         if any(name not in ("host", host.network_mode) for name in wanted):

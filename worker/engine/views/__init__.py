@@ -1,1 +1,1 @@
-"""Containers as the Engine API shows them."""
+"""Renders containers in the JSON formats of the Engine API's inspect and list endpoints."""

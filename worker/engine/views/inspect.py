@@ -1,4 +1,4 @@
-"""GET /containers/{id}/json: all there is to say about one container, in Docker's shape."""
+"""Builds the response to GET /containers/{id}/json in Docker's format."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from worker.engine.views.shapes import rfc3339
 
 
 async def inspect_container(parts: ContainerDeps, container: Container, *, size: bool) -> dict[str, Any]:
-    """With `size`, SizeRw and SizeRootFs in bytes, which takes a walk over the container's files."""
+    """Return the inspect document. `size` adds SizeRw and SizeRootFs in bytes, which requires walking the container's files."""
     record, host = container.record, container.host
     command = record.command
     shape: dict[str, Any] = {
@@ -52,7 +52,7 @@ async def inspect_container(parts: ContainerDeps, container: Container, *, size:
 
 
 def _restricted_paths(host: HostConfig) -> dict[str, list[str] | None]:
-    """Paths that the container cannot see or write; null where it is privileged and asked for none."""
+    """Return MaskedPaths and ReadonlyPaths. They are null for a privileged container that requested none."""
     security = parse_security(host)
     masked, fixed = masked_paths(host, security), read_only_paths(host, security)
     return {

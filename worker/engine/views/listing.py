@@ -1,4 +1,4 @@
-"""GET /containers/json: which containers (all of Docker's filters), and their summaries."""
+"""Builds the response to GET /containers/json, with all of Docker's filters."""
 
 from __future__ import annotations
 
@@ -30,7 +30,10 @@ _HEALTH_STATES = ("none", "starting", "healthy", "unhealthy")
 async def list_summaries(
     parts: ContainerDeps, containers: Sequence[Container], filters: Filters, *, all: bool, limit: int, size: bool
 ) -> list[dict[str, Any]]:
-    """`containers` newest first; `limit` 0 is none. Raises InvalidArgument, NotFound for `before` and `since`."""
+    """Return the summaries of the matching `containers`, which must be sorted newest first. A `limit` of 0 means unlimited.
+
+    Raises InvalidArgument, or NotFound if `before` or `since` names an unknown container.
+    """
     check = _ContainerFilter(parts, filters)
     shown_all = all or limit > 0 or "status" in filters or "exited" in filters or "health" in filters
     chosen = [c for c in containers if (shown_all or c.running or c.restarting) and check.matches(c)]
@@ -47,7 +50,7 @@ async def _add_sizes(parts: ContainerDeps, shape: dict[str, Any]) -> None:
 
 
 class _ContainerFilter:
-    """The filters of one request, looked up once."""
+    """Matches containers against the filters of one request, which it resolves once."""
 
     def __init__(self, parts: ContainerDeps, filters: Filters) -> None:
         _check_filter_values("status", filters, _STATES)
@@ -144,7 +147,7 @@ def _port_set(name: str, filters: Filters) -> set[tuple[int, str]]:
 
 
 def _port_range(text: str) -> Iterator[tuple[int, str]]:
-    """ "80", "80/udp", "8000-8010/tcp"."""
+    """Expand "80", "80/udp" or "8000-8010/tcp" into (port, protocol) pairs."""
     numbers, slash, protocol = text.partition("/")
     first, _, last = numbers.partition("-")
     low, kind = ports.parse_port(f"{first}{slash}{protocol}")
@@ -159,7 +162,7 @@ def _find_image(parts: ContainerDeps, text: str) -> Image | None:
 
 
 class _SummaryBuilder:
-    """Summaries of one answer: each image is looked up once."""
+    """Builds the summaries for one response, resolving each image only once."""
 
     def __init__(self, parts: ContainerDeps) -> None:
         self._deps = parts
@@ -176,7 +179,7 @@ class _SummaryBuilder:
         }
 
     def _display_image(self, container: Container) -> str:
-        """The user's word for the image while it still means that image, else the image's id."""
+        """Return the image reference as given if it still resolves to the container's image, otherwise the image ID."""
         name = container.record.image
         if name not in self._image_ids:
             image = _find_image(self._deps, name)
@@ -185,7 +188,7 @@ class _SummaryBuilder:
 
 
 def _cacheable_fields(parts: ContainerDeps, container: Container) -> dict[str, Any]:
-    """What cannot change without a new state or record; the larger parts are encoded already."""
+    """Return the fields that change only with the state or record. The larger ones are pre-encoded."""
     record, health = container.record, container.state.reported_health
     return {
         "Id": record.id,

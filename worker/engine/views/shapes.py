@@ -1,4 +1,4 @@
-"""JSON shapes that `inspect` and the list of containers share: mounts, networks, status."""
+"""Formats the fields that container inspect and list responses share: mounts, networks, ports and status."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from worker.engine.container.parts import ContainerDeps
 from worker.engine.container.record import MountPoint
 from worker.engine.spec.namespaces import joined_container_ref
 
-ZERO_TIME = "0001-01-01T00:00:00Z"  # Go's zero time: it never happened
+ZERO_TIME = "0001-01-01T00:00:00Z"  # Go's zero time, meaning never
 
 
 def format_mounts(container: Container, volume_root: str) -> list[dict[str, Any]]:
-    """The mount points that Docker shows: all but those of --tmpfs."""
+    """Return the mount points that Docker shows, which are all except those from --tmpfs."""
     shown = (point for point in container.record.mounts if point.type != "tmpfs" or point.from_mounts)
     return [_format_mount(point, volume_root) for point in shown]
 
@@ -41,7 +41,7 @@ def _format_mount(point: MountPoint, volume_root: str) -> dict[str, Any]:
 
 
 def network_endpoints(parts: ContainerDeps, container: Container) -> dict[str, EndpointSettings]:
-    """Endpoints by network: what it has where it runs, what it will ask for where it does not."""
+    """Return the endpoints by network name: the actual ones if the container is running, otherwise the requested ones."""
     sandbox = parts.networks.sandbox(container.id) if container.active else None
     if sandbox is not None:
         return sandbox.endpoints
@@ -51,7 +51,7 @@ def network_endpoints(parts: ContainerDeps, container: Container) -> dict[str, E
 
 
 def port_bindings(parts: ContainerDeps, container: Container) -> dict[str, list[PortBinding] | None]:
-    """Of a running container "80/tcp" → bindings; None for a port that is exposed and not published."""
+    """Map each port ("80/tcp") of a running container to its bindings, or to None if it is exposed but not published."""
     sandbox = parts.networks.sandbox(container.id) if container.active else None
     if sandbox is None:
         return {}
@@ -67,7 +67,7 @@ def _with_network_id(parts: ContainerDeps, network: str, settings: EndpointSetti
 
 
 def format_status(container: Container, now: datetime | None = None) -> str:
-    """ "Up 5 minutes (healthy)", "Exited (0) 2 hours ago", as `docker ps` shows it."""
+    """Return the status as `docker ps` shows it, such as "Up 5 minutes (healthy)" or "Exited (0) 2 hours ago"."""
     state, now = container.state, now or datetime.now(UTC)
     if state.status in ("running", "paused"):
         up = f"Up {_format_elapsed(state.started_at, now)}"
@@ -94,7 +94,7 @@ def rfc3339(moment: datetime | None) -> str:
 
 
 def human_duration(seconds: float) -> str:
-    """ "Less than a second", "47 seconds", "About an hour", "3 weeks": go-units' HumanDuration."""
+    """Format a duration like go-units' HumanDuration: "Less than a second", "47 seconds", "About an hour", "3 weeks"."""
     whole = int(seconds)
     minutes, hours = int(seconds / 60), int(seconds / 3600 + 0.5)
     if whole < 1:

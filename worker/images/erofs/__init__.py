@@ -1,8 +1,9 @@
-"""Layers as EROFS images: the plain tar is the data area, metadata that points into it is appended. No file is extracted.
+"""Stores layers as EROFS images without extracting files: the uncompressed tar is the data area, and metadata that points into
+it is appended.
 
-`tree` is what the archive's entries come to, `pack` how the kernel reads that, `image` the way from a stream to a file. Runs in
-child processes; the format is Documentation/filesystems/erofs.rst and fs/erofs/erofs_fs.h of the kernel.
+`tree` builds the file tree from the archive's entries, `pack` encodes it in the kernel's format, and `image` writes the file.
+Runs in child processes. The format is specified in the kernel's Documentation/filesystems/erofs.rst and fs/erofs/erofs_fs.h.
 """
 
-FORMAT_FILES, FORMAT_EROFS = "files", "erofs"  # a layer's forms: extracted, or an image
+FORMAT_FILES, FORMAT_EROFS = "files", "erofs"  # layer formats: extracted files or an image
 EROFS_FILENAME = "layer.erofs"

@@ -1,4 +1,4 @@
-"""From the stream of a plain tar to an EROFS image, written in one go."""
+"""Converts an uncompressed tar stream to an EROFS image in a single pass."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from worker.images.tar.tarread import TarSource, read_entries
 
 
 def write_erofs_image(plain: Iterator[bytes], path: Path, options: ExtractOptions) -> InodeTree:
-    """Make the new file `path`, which is on the disk when this returns. Raises InvalidArgument, TooLarge and OSError."""
+    """Write and fsync the new image file `path`. Raises InvalidArgument, TooLarge and OSError."""
     file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     try:
         tree = InodeTree(options)
@@ -25,13 +25,13 @@ def write_erofs_image(plain: Iterator[bytes], path: Path, options: ExtractOption
         for entry, _ in read_entries(source):
             tree.add(entry, (PAGE_SIZE + source.position) // BLOCK_SIZE)
         end = os.lseek(file, 0, os.SEEK_CUR)
-        os.ftruncate(file, end)  # where the archive ends with a hole
+        os.ftruncate(file, end)  # extends the file over a trailing hole
         large = _hole_candidates(tree.root)
         for node in large:
             if node.segments is not None:
                 end = _append_sparse_file(file, node, node.segments, end + -end % BLOCK_SIZE)
         os.ftruncate(file, end)
-        for node in large:  # the image's own holes: also those of files that the archive has with all their zeroes
+        for node in large:  # use the image's holes, which include zeroes of non-sparse members
             node.segments = holes.find_data_segments(file, node.size, node.start_block * BLOCK_SIZE)
         chunked = any(node.segments is not None for node in large)
         start = end + -end % PAGE_SIZE
@@ -46,7 +46,7 @@ def write_erofs_image(plain: Iterator[bytes], path: Path, options: ExtractOption
 
 
 def _tee_to_file(plain: Iterator[bytes], file: int, max_bytes: int) -> Iterator[bytes]:
-    """Also what is between files and behind the last one takes space here."""
+    """Write each chunk to `file` and yield it. Headers, padding and trailing data also count toward `max_bytes`."""
     written = 0
     for chunk in plain:
         view = memoryview(chunk)
@@ -62,7 +62,7 @@ def _tee_to_file(plain: Iterator[bytes], file: int, max_bytes: int) -> Iterator[
 
 
 def _hole_candidates(root: DirectoryInode) -> list[Inode]:
-    """The files that may have holes, each once."""
+    """Return the files that may have holes, without duplicates."""
     nodes = (node for folder, _ in walk_directories(root) for node in folder.children.values())
     return list(
         dict.fromkeys(node for node in nodes if node.segments is not None or node.size >= holes.MIN_SPARSE_SIZE)
@@ -70,7 +70,7 @@ def _hole_candidates(root: DirectoryInode) -> list[Inode]:
 
 
 def _append_sparse_file(file: int, node: Inode, segments: list[tuple[int, int]], place: int) -> int:
-    """Copy a sparse member to `place` behind the archive, with its holes; where the image ends now."""
+    """Expand a sparse member at offset `place` after the archive, preserving holes. Return the new end of the image."""
     source = node.start_block * BLOCK_SIZE
     for offset, length in segments:
         _copy_range(file, source, place + offset, length)

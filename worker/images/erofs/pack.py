@@ -1,10 +1,10 @@
-"""EROFS's metadata of a tree: extended inodes with their attributes, folders, symbolic links, and the superblock. Pure.
+"""Encodes a file tree as EROFS metadata: extended inodes, xattrs, directories, symlinks and the superblock. Performs no I/O.
 
-Blocks have 512 bytes, as a tar's. Inodes have 64 bytes and lie at the metadata's start, the root's first; an inode's number is its
-place there in units of 32 bytes. Short symbolic links lie behind their inode, long ones and folders in blocks of their own.
+Blocks are 512 bytes, as in tar. The 64-byte inodes come first, starting with the root; an inode's number is its offset in units
+of 32 bytes. Short symlink targets are inlined after the inode, while long ones and directories get their own blocks.
 
-A file with holes is "chunk-based": behind its inode lies the block of each of its chunks, or none. So the kernel can tell its holes, and
-neither `cp` nor overlayfs, which copies a file up when a container writes to it, has to read and write them.
+A file with holes is chunk-based: a table after its inode maps each chunk to a block or to none. The kernel can then report the
+holes, so neither `cp` nor an overlayfs copy-up has to read and write them.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ _INODE = struct.Struct("<HHHHQIIIIQII16x")
 _DIRENT = struct.Struct("<QHBx")
 _INODE_SLOT_SIZE = 32
 _EXTENDED, _INLINE, _CHUNKED = 1, 2 << 1, 4 << 1
-_FEATURE_CHUNKED_FILE = 4  # among the superblock's incompatible features
+_FEATURE_CHUNKED_FILE = 4  # incompatible-feature flag in the superblock
 _NO_BLOCK = b"\xff" * 4
-_CHUNK_BITS = 16  # a chunk has at least 64 KiB, and a file at most 65,536 of them
+_CHUNK_BITS = 16  # chunks are at least 64 KiB, with at most 65,536 per file
 _DIRENT_TYPES = {
     stat.S_IFREG: 1,
     stat.S_IFDIR: 2,
@@ -46,7 +46,7 @@ _XATTR_NAME_INDEXES = {"system.posix_acl_access": 2, "system.posix_acl_default":
 
 
 def encode_metadata(root: DirectoryInode, start: int) -> bytes:
-    """What belongs at byte `start` (a multiple of PAGE), and ends at one."""
+    """Return the metadata to write at byte `start`. Both `start` and the result's length are multiples of PAGE_SIZE."""
     _check_size(start)
     order = _collect_inodes(root)
     attributes = [_encode_xattrs(node) for node in order]
@@ -77,7 +77,7 @@ def _check_size(size: int) -> None:
 
 
 def encode_superblock(start: int, end: int, inodes: int, *, chunked: bool = False) -> tuple[int, bytes]:
-    """(place, content): the metadata lies at byte `start`, the image ends at byte `end`."""
+    """Return the superblock's offset and bytes, for metadata at byte `start` and an image that ends at byte `end`."""
     values = (_MAGIC, 0, 0, _BLOCK_BITS, 0, 0, inodes, 0, 0, end // BLOCK_SIZE, start // BLOCK_SIZE, 0)
     return _SUPERBLOCK_OFFSET, _SUPERBLOCK.pack(
         *values, bytes(16), b"", _FEATURE_CHUNKED_FILE if chunked else 0, 0, 0, 0, 0, 0, 0, 0
@@ -85,7 +85,7 @@ def encode_superblock(start: int, end: int, inodes: int, *, chunked: bool = Fals
 
 
 def _collect_inodes(root: DirectoryInode) -> list[Inode]:
-    """All inodes once, the root first; `links` counts the names of each."""
+    """Return each inode once, root first, and compute the link counts."""
     order: list[Inode] = []
     for folder, _ in walk_directories(root):
         order.append(folder)
@@ -101,7 +101,7 @@ def _collect_inodes(root: DirectoryInode) -> list[Inode]:
 
 
 def _allocate_inode_table(order: list[Inode], attributes: list[bytes]) -> bytes:
-    """Give each inode its number; the room that they take, empty. None of them, nor a link behind it, crosses a block's end."""
+    """Number the inodes and return a zeroed table of the required size. No inode or inline symlink crosses a block boundary."""
     position = 0
     for node, xattrs in zip(order, attributes, strict=True):
         whole = _INODE.size + (len(xattrs) + node.size if _is_inline_symlink(node) else 0)
@@ -141,7 +141,7 @@ def _chunk_count(node: Inode) -> int:
 
 
 def _encode_chunk_table(node: Inode, segments: list[tuple[int, int]]) -> bytes:
-    """The file lies in one piece from its place on; chunks without data are told as holes."""
+    """Encode the chunk table of a file stored contiguously from its start block. Chunks without data are holes."""
     bits, table = _chunk_bits(node), bytearray(_NO_BLOCK * _chunk_count(node))
     for offset, length in segments:
         for chunk in range(offset >> bits, ((offset + length - 1) >> bits) + 1):
@@ -150,7 +150,7 @@ def _encode_chunk_table(node: Inode, segments: list[tuple[int, int]]) -> bytes:
 
 
 def _encode_directory(folder: DirectoryInode, parent: DirectoryInode) -> bytes:
-    """The folder's entries by their names' bytes, in blocks, of which each begins with its entries and ends with their names."""
+    """Encode a directory sorted by name bytes. Each block holds its dirents followed by their names."""
     names = [(os.fsencode(name), child) for name, child in folder.children.items()]
     entries = sorted([(b".", folder), (b"..", parent), *names], key=lambda entry: entry[0])
     packed = [_encode_dirent_block(block) for block in _split_into_blocks(entries)]
@@ -180,7 +180,7 @@ def _encode_dirent_block(block: list[tuple[bytes, Inode]]) -> bytes:
 
 
 def _encode_xattrs(node: Inode) -> bytes:
-    """Attributes of kinds that no other file system would hold either are left out."""
+    """Encode extended attributes, omitting namespaces that other file systems would not store either."""
     entries = []
     for name, value in (node.xattrs or {}).items():
         prefix = next((known for known in _XATTR_PREFIX_INDEXES if name.startswith(known)), "")

@@ -1,6 +1,6 @@
-"""The files that an archive's entries come to, in memory: as worker/images/tar/applier.py makes them on a disk, entry by entry.
+"""Builds in memory the file tree that worker/images/tar/applier.py would extract to disk.
 
-A parent folder is looked for as openat2(RESOLVE_IN_ROOT) would: no link and no ".." leads out of the root.
+Parent directories are resolved as with openat2(RESOLVE_IN_ROOT): neither symlinks nor ".." can escape the root.
 """
 
 from __future__ import annotations
@@ -31,12 +31,14 @@ _FILE_TYPES = {
     BLOCK_DEVICE: stat.S_IFBLK,
     FIFO: stat.S_IFIFO,
 }
-_MAX_SYMLINKS = 40  # symbolic links on one way, as the kernel has it
+_MAX_SYMLINKS = 40  # per path lookup, as in the kernel
 
 
 class Inode:
-    """One inode. `place`: the block in which its data begins, `segments` where the data of a sparse file lies in it; `link`:
-    where a symbolic link leads; `device` as the kernel packs it. `number` and `links` are the packer's.
+    """Represents one inode.
+
+    `segments` are the data ranges of a sparse file, and `device` is the device number in the kernel's encoding. `number` and
+    `link_count` are set when the metadata is encoded.
     """
 
     __slots__ = (
@@ -68,7 +70,7 @@ class Inode:
         return stat.S_ISCHR(self.mode) and self.device == 0
 
     def apply_metadata(self, entry: TarEntry) -> None:
-        """Take what an entry says of owner, mode, time and attributes; never overlayfs's own attributes."""
+        """Apply an entry's owner, mode, mtime and xattrs, except for overlayfs's own xattrs."""
         self.mode = stat.S_IFMT(self.mode) | entry.mode
         self.uid, self.gid, self.mtime = entry.uid, entry.gid, entry.mtime
         given = {k: v for k, v in entry.xattrs.items() if not k.startswith(("trusted.overlay.", "user.overlay."))}
@@ -89,7 +91,7 @@ class DirectoryInode(Inode):
 
 
 class InodeTree:
-    """Takes entries with the block in which each one's data begins. `size`: bytes of all files."""
+    """Builds a file tree from tar entries. `size` is the total bytes of all files."""
 
     def __init__(self, options: ExtractOptions) -> None:
         self.root = DirectoryInode()
@@ -99,7 +101,7 @@ class InodeTree:
         self._directory_cache: dict[str, DirectoryInode] = {}
 
     def add(self, entry: TarEntry, place: int) -> None:
-        """Raises InvalidArgument, TooLarge and OSError, as the applier does."""
+        """Add an entry whose data starts at block `place`. Raises InvalidArgument, TooLarge and OSError, like `TarExtractor`."""
         self._count_entry(entry)
         parts = split_member_name(entry.name)
         if not parts:
@@ -129,13 +131,13 @@ class InodeTree:
             raise OSError(errno.ENOSPC, "the archive's files need more space than is free")
 
     def _count_node(self) -> None:
-        """Folders that no entry names count as well."""
+        """Count a node toward the entry limit. Implicitly created directories count too."""
         self._node_count += 1
         if self._node_count > self._options.max_entries:
             raise TooLarge(f"the archive has more than {self._options.max_entries} entries")
 
     def _ensure_directory(self, path: str) -> DirectoryInode:
-        """The folder `path`, made where it is missing."""
+        """Return the directory `path`, creating it if necessary."""
         known = self._directory_cache.get(path)
         if known is None:
             known = self._directory_cache[path] = self._resolve_or_create(path)
@@ -156,7 +158,7 @@ class InodeTree:
         return made
 
     def _resolve(self, path: str) -> DirectoryInode:
-        """The folder at `path`. Raises FileNotFoundError, NotADirectoryError, and OSError (ELOOP)."""
+        """Return the directory at `path`. Raises FileNotFoundError, NotADirectoryError and OSError (ELOOP)."""
         way = [self.root]
         ahead = path.split("/")[::-1]
         links = 0
@@ -183,7 +185,7 @@ class InodeTree:
         return way[-1]
 
     def _invalidate_cache(self, path: str) -> None:
-        """What is remembered of `path` and everything below is about to be replaced."""
+        """Drop cached lookups of `path` and its descendants, which are about to be replaced."""
         below = path + "/"
         for known in [p for p in self._directory_cache if p == path or p.startswith(below)]:
             del self._directory_cache[known]
@@ -215,7 +217,7 @@ class InodeTree:
 
 
 def walk_directories(root: DirectoryInode) -> Iterator[tuple[DirectoryInode, DirectoryInode]]:
-    """(folder, its parent) of all folders, the root first."""
+    """Yield (directory, parent) for every directory, root first."""
     ahead = [(root, root)]
     while ahead:
         folder, parent = ahead.pop()
@@ -224,7 +226,7 @@ def walk_directories(root: DirectoryInode) -> Iterator[tuple[DirectoryInode, Dir
 
 
 def _apply_whiteout(parent: DirectoryInode, base: str) -> None:
-    """A whiteout hides what lower layers have, never what this layer itself brings."""
+    """Apply a whiteout. It hides entries of lower layers, never those of this layer."""
     if base == OPAQUE_WHITEOUT:
         parent.set_opaque()
         return

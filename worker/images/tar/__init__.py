@@ -1,1 +1,1 @@
-"""Layers as tar archives: read, applied, packed, compressed."""
+"""Reads, extracts, writes and decompresses tar archives as streams, with support for whiteouts and sparse files."""

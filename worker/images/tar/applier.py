@@ -1,7 +1,7 @@
-"""Writes the entries of a tar below a root folder: an image's layer, or what `docker cp` brings.
+"""Extracts a tar archive (an image layer or a `docker cp` upload) under a root directory. Runs in child processes.
 
-Nothing leaves the root: each parent folder is opened with RESOLVE_IN_ROOT, and the last name is used relative to it
-without following links. Names with ".." are refused. For layers, whiteouts become overlayfs's own. Runs in child processes.
+Nothing can escape the root: each parent directory is opened with RESOLVE_IN_ROOT, the last component is never followed if it is a
+symlink, and names containing ".." are rejected. For layers, whiteouts are converted to the overlayfs format.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from worker.runtime.syscalls import open_in_root
 OPAQUE_XATTR = "trusted.overlay.opaque"
 WHITEOUT_PREFIX = ".wh."
 OPAQUE_WHITEOUT = ".wh..wh..opq"
-RESERVED_PREFIX = ".wh..wh."  # aufs's own names
+RESERVED_PREFIX = ".wh..wh."  # reserved by aufs
 _MAX_OPEN_DIRECTORIES = 256
 _MAX_DEPTH = 400
 _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY
@@ -29,20 +29,24 @@ _SPECIAL_FILE_TYPES = {CHAR_DEVICE: stat.S_IFCHR, BLOCK_DEVICE: stat.S_IFBLK, FI
 
 
 class ExtractOptions(NamedTuple):
-    """`whiteouts`: translate them (layers); `removing`: they take away what is there. `owner`: who gets every entry instead of the
-    archive's, and the folders above that were missing. `max_bytes` -1: no limit."""
+    """Controls extraction.
+
+    `whiteouts` enables whiteout handling, for layers. With `removing`, whiteouts delete existing files instead of being
+    converted. `owner` overrides the owner of every entry and of implicitly created directories. A `max_bytes` of -1 means no
+    limit.
+    """
 
     whiteouts: bool = True
     removing: bool = False
     owner: tuple[int, int] | None = None
-    keep_kind: bool = False  # refuse to put a folder over a file and a file over a folder
-    keep_links: bool = False  # a link to a folder stays where the archive has a folder
+    keep_kind: bool = False  # refuse to replace a file with a directory or vice versa
+    keep_links: bool = False  # keep a symlink to a directory if the entry is a directory
     max_bytes: int = -1
     max_entries: int = 2_000_000
 
 
 class TarExtractor:
-    """Applies entries below the folder `root` (a descriptor, which stays the caller's). Use as a context manager."""
+    """Extracts entries under the directory descriptor `root`, which the caller still owns. Use as a context manager."""
 
     def __init__(self, root: int, options: ExtractOptions) -> None:
         self._root = root
@@ -61,18 +65,18 @@ class TarExtractor:
         self._directory_fds.clear()
 
     def extract(self, source: TarSource) -> None:
-        """Apply a whole archive. Raises InvalidArgument, TooLarge and OSError; the caller removes what was written."""
+        """Extract a whole archive. Raises InvalidArgument, TooLarge and OSError; the caller removes any partial output."""
         self.extract_entries(read_entries(source))
         self.finish()
 
     def extract_entries(self, entries: Iterable[tuple[TarEntry, DataReader]]) -> None:
-        """The same with entries that come from elsewhere."""
+        """Extract already parsed entries. Call finish() afterward."""
         for entry, data in entries:
             self._count_entry(entry)
             self._extract_entry(entry, data)
 
     def finish(self) -> None:
-        """Give folders their times, once nothing is written in them any more."""
+        """Set directory mtimes. This comes last because writing to a directory changes its mtime."""
         for path, mtime in reversed(self._directory_mtimes.items()):
             os.utime(self._ensure_directory(path), (mtime, mtime))
         self._directory_mtimes.clear()
@@ -112,10 +116,10 @@ class TarExtractor:
             self._create_special_file(parent, base, entry)
 
     def _ensure_directory(self, path: str) -> int:
-        """A descriptor of the folder `path`, made where it is missing; links in it are resolved inside the root."""
+        """Return a cached descriptor for the directory `path`, creating it if necessary. Symlinks are resolved inside the root."""
         known = self._directory_fds.pop(path, None)
         if known is not None:
-            self._directory_fds[path] = known  # now the last to be closed: callers hold it while they ask for another
+            self._directory_fds[path] = known  # evict it last: callers hold it while opening another
             return known
         try:
             descriptor = open_in_root(self._root, path or ".", _DIRECTORY_FLAGS)
@@ -141,7 +145,7 @@ class TarExtractor:
             ) from None
 
     def _invalidate_cache(self, path: str) -> None:
-        """Drop what is remembered of `path` and everything below: it is about to be replaced."""
+        """Drop the cached descriptors and mtimes of `path` and its descendants, which are about to be replaced."""
         below = path + "/"
         for known in [p for p in self._directory_fds if p == path or p.startswith(below)]:
             os.close(self._directory_fds.pop(known))
@@ -149,7 +153,7 @@ class TarExtractor:
             del self._directory_mtimes[known]
 
     def _remove_existing(self, parent: int, base: str, path: str, *, folder: bool) -> bool:
-        """Remove what is in the way of a new `base`. True where a folder is there and may stay."""
+        """Remove an existing entry named `base`. Return True if it is a directory that can be reused instead."""
         try:
             there = os.stat(base, dir_fd=parent, follow_symlinks=False)
         except FileNotFoundError:
@@ -163,17 +167,17 @@ class TarExtractor:
             raise InvalidArgument(message)
         if is_folder:
             self._invalidate_cache(path)
-            from shutil import rmtree  # rare, and its import costs what unpacking 50 files does
+            from shutil import rmtree  # rarely needed; importing it costs as much as extracting 50 files
 
             rmtree(base, dir_fd=parent)
         else:
             if stat.S_ISLNK(there.st_mode):
-                self._invalidate_cache(path)  # folders may have been found through it
+                self._invalidate_cache(path)  # cached directories may have been resolved through it
             os.unlink(base, dir_fd=parent)
         return False
 
     def _create_whiteout(self, parent: int, parent_path: str, base: str) -> None:
-        """A whiteout hides what lower layers have, never what this layer itself brings."""
+        """Create an overlayfs whiteout. It hides entries of lower layers, never those of this layer."""
         if base == OPAQUE_WHITEOUT:
             os.setxattr(parent, OPAQUE_XATTR, b"y")
             return
@@ -188,7 +192,7 @@ class TarExtractor:
                 os.setxattr(self._ensure_directory(path), OPAQUE_XATTR, b"y")
 
     def _delete_whiteout_targets(self, parent: int, parent_path: str, base: str) -> None:
-        """What a whiteout means where the layers below are in the same folder."""
+        """Delete the targets of a whiteout, for when the lower layers were extracted into the same directory."""
         for name in os.listdir(parent) if base == OPAQUE_WHITEOUT else [whiteout_target(base)]:
             self._remove_existing(parent, name, f"{parent_path}/{name}" if parent_path else name, folder=False)
 
@@ -220,7 +224,7 @@ class TarExtractor:
         file = os.open(base, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600, dir_fd=parent)
         try:
             if entry.segments is not None:
-                os.ftruncate(file, entry.size)  # first: a size that the file system cannot hold fails at once
+                os.ftruncate(file, entry.size)  # fail early if the file system cannot hold this size
             position, hole = 0, False
             for view in data():
                 position += len(view)
@@ -235,7 +239,7 @@ class TarExtractor:
             os.close(file)
 
     def _set_metadata(self, file: int, entry: TarEntry) -> None:
-        """Owner first: a change of owner clears set-id bits and capabilities."""
+        """Set owner, xattrs and mode. The owner comes first because chown clears set-id bits and capabilities."""
         os.fchown(file, *(self._options.owner or (entry.uid, entry.gid)))
         for name, value in entry.xattrs.items():
             _set_xattr(file, name, value)
@@ -270,7 +274,7 @@ class TarExtractor:
             os.close(node)
 
     def _set_special_file_metadata(self, node: int, entry: TarEntry) -> None:
-        """By a descriptor: a running container may have put something else under the name, also another name of a file."""
+        """Set a special file's metadata through a descriptor, because a running container may have replaced it, even with a hard link."""
         there = os.fstat(node)
         if stat.S_IFMT(there.st_mode) != _SPECIAL_FILE_TYPES.get(entry.type, stat.S_IFLNK) or there.st_nlink != 1:
             raise InvalidArgument(f"{entry.name!r} was replaced while it was being written: try again")
@@ -282,13 +286,13 @@ class TarExtractor:
 
 
 def reject_whiteout_device(entry: TarEntry) -> None:
-    """A character device 0/0 is overlayfs's own mark for a deleted file: no archive may write one."""
+    """Reject a 0/0 character device, which overlayfs reserves for whiteouts."""
     if entry.type == CHAR_DEVICE and (entry.major, entry.minor) == (0, 0):
         raise InvalidArgument(f"the archive's entry {entry.name!r} is a device 0/0, which overlayfs keeps for itself")
 
 
 def whiteout_target(base: str) -> str:
-    """The name that the whiteout `base` hides."""
+    """Return the name that the whiteout `base` hides."""
     hidden = base[len(WHITEOUT_PREFIX) :]
     if hidden in ("", ".", ".."):
         raise InvalidArgument(f"the archive has an invalid whiteout {base!r}")
@@ -315,7 +319,7 @@ def _is_whiteout(parent: int, base: str) -> bool:
 
 
 def _set_xattr(file: int, name: str, value: bytes) -> None:
-    """overlayfs's own attributes are never taken from an archive; those that the file system cannot hold are left out."""
+    """Set an xattr, skipping overlayfs's own attributes and those that the file system does not support."""
     if name.startswith(("trusted.overlay.", "user.overlay.")):
         return
     try:

@@ -1,7 +1,7 @@
-"""Compression of archives, told from their first bytes: gzip, zstd, bzip2, xz or none.
+"""Detects and decompresses gzip, zstd, bzip2 and xz archives. Runs in child processes.
 
-Runs in child processes. Codecs are imported when a stream needs them. All output comes in bounded pieces, so that a
-bomb costs time and, at its reader's limit, an error, but never memory.
+Codecs are imported on demand. Output comes in bounded chunks, so a decompression bomb costs time and eventually hits the reader's
+limit, but cannot exhaust memory.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ class _Readable(Protocol):
 
 
 class _ChunkReader(io.RawIOBase):
-    """An iterator of chunks as the file that codecs read from."""
+    """Adapts an iterator of chunks to the file interface that codecs read from."""
 
     def __init__(self, start: bytes, chunks: Iterator[bytes]) -> None:
         self._buffer = start
@@ -37,13 +37,13 @@ class _ChunkReader(io.RawIOBase):
         return len(part)
 
 
-_Decoder = tuple[_Readable, type[Exception]]  # a codec's reader and what it raises on bad data beside EOFError
+_Decoder = tuple[_Readable, type[Exception]]  # a reader and its error type for bad data, besides EOFError
 
 
 def _open_gzip(source: io.RawIOBase) -> _Decoder:
     from isal import igzip, isal_zlib
 
-    codec: Any = igzip  # isal ships no complete annotations
+    codec: Any = igzip  # isal's type annotations are incomplete
     failures: Any = isal_zlib
     return codec.GzipFile(fileobj=io.BufferedReader(source, CHUNK_SIZE), mode="rb"), failures.error
 
@@ -73,18 +73,18 @@ _CODECS: dict[str, tuple[bytes, Callable[[io.RawIOBase], _Decoder]]] = {
     "bzip2": (b"BZh", _open_bzip2),
     "xz": (b"\xfd7zXZ\0", _open_xz),
 }
-_ZSTD_SKIPPABLE_MAGIC = b"\x2a\x4d\x18"  # how a zstd frame without data goes on, which parallel packers write first
+_ZSTD_SKIPPABLE_MAGIC = b"\x2a\x4d\x18"  # bytes 1-3 of a zstd skippable frame, which parallel compressors write first
 
 
 def detect_compression(start: bytes) -> str:
-    """The name of the compression that a stream beginning with `start` has; empty for none."""
+    """Return the name of the compression format that `start` indicates, or "" for none."""
     if start[1:4] == _ZSTD_SKIPPABLE_MAGIC and start[0] & 0xF0 == 0x50:
         return "zstd"
     return next((name for name, (magic, _) in _CODECS.items() if start.startswith(magic)), "")
 
 
 def decompress(start: bytes, chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """The plain bytes of `start` followed by `chunks`. Raises InvalidArgument on a damaged or truncated stream."""
+    """Decompress `start` followed by `chunks`. Raises InvalidArgument if the stream is corrupt or truncated."""
     name = detect_compression(start)
     if not name:
         if start:

@@ -1,6 +1,7 @@
-"""Packs a folder into a tar stream: a root file system (export), a path (`docker cp`) or an overlay's upper folder (commit).
+"""Packs a root file system (export), a path (`docker cp`) or an overlay's upper directory (commit) into a tar stream.
 
-Works relative to descriptors and follows no link below its start; memory is bounded. Runs in child processes.
+All access is relative to descriptors, symlinks below the starting point are never followed, and memory use is bounded. Runs in
+child processes.
 """
 
 from __future__ import annotations
@@ -27,8 +28,9 @@ from worker.images.tar.tarformat import (
     padding,
 )
 
-TarChunk = bytes | memoryview  # data, or a part of a hole
+TarChunk = bytes | memoryview  # bytes are data; a memoryview is part of a hole
 
+# sockets are omitted: tar cannot represent them
 _ENTRY_TYPES = {
     stat.S_IFREG: FILE,
     stat.S_IFDIR: DIRECTORY,
@@ -36,14 +38,17 @@ _ENTRY_TYPES = {
     stat.S_IFCHR: CHAR_DEVICE,
     stat.S_IFBLK: BLOCK_DEVICE,
     stat.S_IFIFO: FIFO,
-}  # sockets are left out: no tar can hold them
+}
 _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class TarPacker:
-    """One archive. `whiteouts`: the folder is an overlay's upper, whose marks become `.wh.` names. `closed`: names in the
-    archive of folders that stay empty there. `sparse`: holes are left out, for a reader that is known to understand that. Many
-    do not, and take such a member for a file with other content: so it is never the default, and never for layers."""
+    """Produces the entries of one archive.
+
+    `whiteouts` converts the markers in an overlay's upper directory to `.wh.` entries. `closed` lists the archive names of
+    directories whose contents are omitted. `sparse` writes sparse members. Many readers misread those as files with different
+    content, so it is never the default and never used for layers.
+    """
 
     def __init__(self, *, whiteouts: bool = False, closed: Collection[str] = (), sparse: bool = False) -> None:
         self._sparse = sparse
@@ -52,14 +57,14 @@ class TarPacker:
         self._hard_links: dict[tuple[int, int], str] = {}
 
     def pack_tree(self, folder: int, name: str) -> Iterator[TarChunk]:
-        """The folder (a descriptor) as `name`, then all below it. An empty `name` leaves the folder's own entry out."""
+        """Pack the directory descriptor `folder` recursively as `name`. An empty `name` omits the directory's own entry."""
         if name:
             yield encode_header(entry_from_stat(os.fstat(folder), name.rstrip("/") + "/", folder, ""))
         if name not in self._skip_contents_of:
             yield from self._pack_children(folder, name.rstrip("/") + "/" if name else "")
 
     def pack_path(self, parent: int, base: str, name: str) -> Iterator[TarChunk]:
-        """One entry of the folder `parent`, in the archive as `name`; a folder with all below it."""
+        """Pack the entry `base` of the directory `parent` as `name`, recursively if it is a directory."""
         yield from self._pack_entry(parent, base, name)
 
     def _pack_children(self, folder: int, prefix: str) -> Iterator[TarChunk]:
@@ -72,7 +77,7 @@ class TarPacker:
         try:
             status = os.stat(base, dir_fd=parent, follow_symlinks=False)
         except FileNotFoundError:
-            return  # a running container removed it meanwhile
+            return  # deleted concurrently by a running container
         if self._whiteouts and stat.S_ISCHR(status.st_mode) and status.st_rdev == 0:
             folder, _, last = name.rpartition("/")
             yield encode_header(
@@ -121,17 +126,16 @@ class TarPacker:
 
 
 def assemble_archive(chunks: Iterator[TarChunk]) -> Iterator[bytes]:
-    """Ends the archive and gathers small pieces, so that a consumer sees few and large ones."""
+    """Coalesce small chunks into large ones and append the end-of-archive marker."""
     pending: list[TarChunk] = []
     size = 0
     for chunk in chunks:
-        if (
-            isinstance(chunk, memoryview) and len(chunk) >= holes.MIN_SPARSE_SIZE
-        ):  # a hole goes alone, so that it stays one
+        # emit holes separately so they stay detectable
+        if isinstance(chunk, memoryview) and len(chunk) >= holes.MIN_SPARSE_SIZE:
             if size:
                 yield b"".join(pending)
                 pending, size = [], 0
-            yield ZERO_BUFFER[: len(chunk)]  # no copy where that is all of it
+            yield ZERO_BUFFER[: len(chunk)]  # a full slice is not copied
             continue
         pending.append(chunk)
         size += len(chunk)
@@ -143,7 +147,10 @@ def assemble_archive(chunks: Iterator[TarChunk]) -> Iterator[bytes]:
 
 
 def read_file_content(file: int, size: int) -> Iterator[TarChunk]:
-    """Exactly `size` bytes: what a file grew by is left out, what it lost is zeroes. Holes are not read: they are views of zeroes."""
+    """Yield exactly `size` bytes, truncating or zero-padding a file whose size changed.
+
+    Holes are yielded as zero views without being read.
+    """
     found = holes.find_data_segments(file, size)
     position = 0
     for offset, length in [(0, size)] if found is None else found:
@@ -161,7 +168,7 @@ def _read_range(file: int, offset: int, length: int) -> Iterator[bytes]:
 
 
 def entry_from_stat(status: os.stat_result, name: str, file: int, link: str) -> TarEntry:
-    """An entry as the file system has it; `file` is open for its extended attributes, or -1."""
+    """Build a tar entry from a stat result. `file` is a descriptor for reading xattrs, or -1."""
     kind = _ENTRY_TYPES[stat.S_IFMT(status.st_mode)]
     return TarEntry(
         name=name,
@@ -188,7 +195,7 @@ def _read_xattrs(file: int) -> dict[str, bytes]:
         for name in sorted(names)
         if not name.startswith(
             ("trusted.overlay.", "user.overlay.", "security.selinux")
-        )  # the last is the machine's own
+        )  # the SELinux label is host-specific
         if (value := _read_xattr(file, name)) is not None
     }
 
@@ -197,4 +204,4 @@ def _read_xattr(file: int, name: str) -> bytes | None:
     try:
         return os.getxattr(file, name)
     except OSError:
-        return None  # removed meanwhile, or not ours to read
+        return None  # removed concurrently, or not readable

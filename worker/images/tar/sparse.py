@@ -1,6 +1,7 @@
-"""Sparse files in tar archives: where their data lies. GNU tar's own format and those of its pax headers (0.0, 0.1, 1.0).
+"""Parses the maps of sparse tar members, in the old GNU format and the pax formats 0.0, 0.1 and 1.0.
 
-Archives come from anybody: a map that cannot be is InvalidArgument. Standard library only: child processes import this.
+Archives are untrusted, so an inconsistent map raises InvalidArgument. Child processes import this module, so it must not use
+third-party packages.
 """
 
 from __future__ import annotations
@@ -13,15 +14,17 @@ from common.errors import InvalidArgument
 _PAX_PREFIX = b"GNU.sparse."
 _PAX_MAP_KEY = _PAX_PREFIX + b"map"
 _BLOCK_SIZE = 512
-_MAX_MAP_NUMBERS = 1 << 18  # two for each piece of data
-ZERO_BUFFER = bytes(1 << 20)  # takes no memory, as nobody writes it
-ZERO_VIEW = memoryview(ZERO_BUFFER)  # what holes are read as: a reader may know them by the object
+_MAX_MAP_NUMBERS = 1 << 18  # two per data segment
+ZERO_BUFFER = bytes(1 << 20)  # uses no memory because it is never written
+ZERO_VIEW = memoryview(ZERO_BUFFER)  # holes are views of this buffer, detectable by identity
 
-ReadFunction = Callable[[int], bytes]  # exactly so many bytes, or less at the archive's end
+ReadFunction = Callable[[int], bytes]  # returns exactly n bytes, or fewer at EOF
 
 
 class SparseMap(NamedTuple):
-    """`segments`: (offset, length) of the data, in order; `size`: of the file; `name`: of the file, where it is told here."""
+    """Describes a sparse file: `segments` are its ordered (offset, length) data ranges, `size` its full size and `name` its real
+    name, if recorded.
+    """
 
     segments: list[tuple[int, int]]
     size: int
@@ -32,7 +35,7 @@ class SparseMap(NamedTuple):
         return sum(length for _, length in self.segments)
 
     def expand(self, data: Callable[[int], Iterator[memoryview]]) -> Iterator[memoryview]:
-        """The whole file in pieces: `data(n)` gives the next n stored bytes."""
+        """Yield the whole file including holes. `data(n)` yields the next n stored bytes."""
         position = 0
         for offset, length in self.segments:
             yield from hole_views(offset - position)
@@ -42,15 +45,15 @@ class SparseMap(NamedTuple):
 
 
 def is_hole(data: memoryview) -> bool:
-    """Whether a file need not hold this: also archives whose writers knew of no holes are full of them."""
+    """Return whether the data is all zeroes and need not be written. This also finds holes in non-sparse members."""
     if data.obj is ZERO_BUFFER:
         return True
-    # startswith compares in place, and stops at the first byte that differs; == of views goes byte by byte.
+    # startswith compares in place and stops at the first difference; == on memoryviews compares element by element.
     return ZERO_BUFFER.startswith(data)
 
 
 def parse_gnu_map(header: bytes, read: ReadFunction, number: Callable[[bytes], int]) -> SparseMap:
-    """GNU tar's own format: the map is in the header and in blocks behind it, which are read."""
+    """Parse an old GNU map from the header and its extension blocks, which are consumed."""
     numbers = _parse_number_pairs(header[386:482], number)
     more = header[482]
     while more:
@@ -61,7 +64,7 @@ def parse_gnu_map(header: bytes, read: ReadFunction, number: Callable[[bytes], i
 
 
 def merge_pax_records(records: Iterable[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
-    """Pax records by key. Format 0.0 repeats two keys for each segment: they become the list that 0.1 writes."""
+    """Return pax records by key. The repeated per-segment keys of format 0.0 are merged into a format 0.1 map."""
     found: dict[bytes, bytes] = {}
     numbers = []
     for key, value in records:
@@ -73,7 +76,7 @@ def merge_pax_records(records: Iterable[tuple[bytes, bytes]]) -> dict[bytes, byt
 
 
 def parse_pax_map(records: Mapping[bytes, bytes], read: ReadFunction) -> SparseMap | None:
-    """The pax formats; None where the records tell of no sparse file. The map of 1.0 is read from the start of the data."""
+    """Parse a pax map, or return None if the member is not sparse. A format 1.0 map is read from the start of the data."""
     told = {key[len(_PAX_PREFIX) :]: value for key, value in records.items() if key.startswith(_PAX_PREFIX)}
     if not told:
         return None
@@ -85,7 +88,7 @@ def parse_pax_map(records: Mapping[bytes, bytes], read: ReadFunction) -> SparseM
 
 
 def _read_leading_map(read: ReadFunction) -> list[int]:
-    """Lines of decimal numbers: how many segments, then offset and length of each; padded to whole blocks."""
+    """Read a format 1.0 map: decimal lines with the segment count and then each offset and length, padded to whole blocks."""
     text = _read_block(read)
     count = 2 * _parse_decimal(text.partition(b"\n")[0]) + 1
     _check_map_size(range(count), 0)
@@ -97,7 +100,7 @@ def _read_leading_map(read: ReadFunction) -> list[int]:
 
 
 def _parse_number_pairs(data: bytes, number: Callable[[bytes], int]) -> list[int]:
-    """Pairs of twelve bytes each, up to the first that is empty."""
+    """Parse the nonempty pairs of 12-byte numbers."""
     pairs = [data[start : start + 24] for start in range(0, len(data) - 23, 24)]
     return [number(half) for pair in pairs if pair[0] for half in (pair[:12], pair[12:])]
 
@@ -134,7 +137,7 @@ def _parse_decimal(text: bytes) -> int:
 
 
 def hole_views(size: int) -> Iterator[memoryview]:
-    """So many zeroes."""
+    """Yield `size` zero bytes as views of ZERO_BUFFER."""
     while size > len(ZERO_VIEW):
         yield ZERO_VIEW
         size -= len(ZERO_VIEW)

@@ -1,7 +1,7 @@
-"""The tar format: what an entry is, and how it is written. Reading is worker/images/tar/tarread.py's.
+"""Defines tar entries and encodes their headers. Reading is in worker/images/tar/tarread.py.
 
-Writes ustar headers, with a pax header where a value needs one. Child processes import this: nothing but light
-modules of the standard library.
+Headers are ustar, preceded by a pax header if a value requires one. Child processes import this module, so keep its imports
+light.
 """
 
 from __future__ import annotations
@@ -20,9 +20,10 @@ _MAX_SIZE = 0o77777777777
 
 
 class TarEntry(NamedTuple):
-    """One member. Names are file system texts (surrogateescape); `mtime` in seconds; `mode` holds permission bits only.
+    """Describes one archive member.
 
-    `segments`: (offset, length) of a sparse file's data.
+    Names are decoded with surrogateescape, `mtime` is in seconds and `mode` has only permission bits. `segments` are the (offset,
+    length) data ranges of a sparse file.
     """
 
     name: str
@@ -40,7 +41,7 @@ class TarEntry(NamedTuple):
 
 
 def encode_header(entry: TarEntry) -> bytes:
-    """The header blocks of an entry; its data, padded to whole blocks, must follow: of one with segments, these alone."""
+    """Return an entry's header blocks. Its data (only the segments, if sparse) must follow, padded to whole blocks."""
     if entry.segments is None:
         return _encode_with_pax(entry, {})
     listing = holes.encode_sparse_map(entry.segments, entry.size)
@@ -72,7 +73,7 @@ def _encode_with_pax(entry: TarEntry, records: dict[bytes, bytes]) -> bytes:
 
 
 def padding(size: int) -> bytes:
-    """The zeroes that must follow `size` bytes of data."""
+    """Return the zero padding that must follow `size` bytes of data."""
     return bytes(-size % BLOCK_SIZE)
 
 
@@ -105,7 +106,10 @@ def _ustar_block(entry: TarEntry, kind: bytes, name: bytes, link: bytes, size: i
 
 
 def _encode_size(size: int, *, binary: bool) -> bytes:
-    """`binary`: in base 256 where it is too large for digits. Python's tarfile takes a pax record of it for a sparse file's whole size."""
+    """Encode the size field, in base 256 if `binary` is set and it is too large for octal.
+
+    Sparse members need this because Python's tarfile treats a pax size record as the file's expanded size.
+    """
     if binary and size > _MAX_SIZE:
         return b"\x80" + size.to_bytes(11, "big")
     return b"%011o\0" % min(size, _MAX_SIZE)

@@ -1,6 +1,7 @@
-"""Reading tar archives from a stream of bytes: ustar, pax and GNU. No file system here.
+"""Parses ustar, pax and GNU tar archives from a byte stream, without touching the file system.
 
-Archives come from anybody: whatever is not a sound tar raises InvalidArgument. Standard library only: child processes import this.
+Archives are untrusted, so anything malformed raises InvalidArgument. Child processes import this module, so it must not use
+third-party packages.
 """
 
 from __future__ import annotations
@@ -27,8 +28,8 @@ from worker.images.tar.tarformat import (
 _CONTIGUOUS, _OLD_FILE, _SPARSE = b"7", b"\0", b"S"
 _GLOBAL_PAX, _LONG_NAME, _LONG_LINK = b"g", b"L", b"K"
 _SUPPORTED_TYPES = frozenset((FILE, HARD_LINK, SYMLINK, CHAR_DEVICE, BLOCK_DEVICE, DIRECTORY, FIFO))
-_MAX_EXTENDED_BYTES = 1 << 20  # bytes of one extended header
-_MAX_PATH = 4095  # bytes, the kernel's PATH_MAX without its zero
+_MAX_EXTENDED_BYTES = 1 << 20  # per extended header
+_MAX_PATH = 4095  # bytes: PATH_MAX without the terminating NUL
 _MAX_ID = (1 << 32) - 2
 _MAX_SIZE = 1 << 62
 _MAX_DEVICE = (1 << 20) - 1
@@ -37,9 +38,9 @@ DataReader = Callable[[], Iterator[memoryview]]
 
 
 class TarSource:
-    """Reads exact amounts from an iterator of chunks; `data` of an entry must be drained before the next header.
+    """Reads exact byte counts from an iterator of chunks. `position` is the number of bytes read so far.
 
-    `position`: how many bytes were read.
+    An entry's data must be drained before the next header is read.
     """
 
     def __init__(self, chunks: Iterator[bytes]) -> None:
@@ -52,7 +53,7 @@ class TarSource:
         return bool(self._buffer)
 
     def read(self, size: int) -> bytes:
-        """Up to `size` bytes; less only at the end of the stream."""
+        """Return `size` bytes, or fewer at the end of the stream."""
         self.position += size
         if len(self._buffer) >= size:
             data = bytes(self._buffer[:size])
@@ -67,7 +68,7 @@ class TarSource:
         return b"".join(parts)
 
     def read_views(self, size: int) -> Iterator[memoryview]:
-        """Exactly `size` bytes in pieces. Raises InvalidArgument where the stream ends too early."""
+        """Yield exactly `size` bytes. Raises InvalidArgument if the stream is truncated."""
         while size > 0:
             if not self._buffer and not self._fill():
                 raise InvalidArgument("the archive ends in the middle of a file: it is truncated")
@@ -83,9 +84,9 @@ class TarSource:
 
 
 def read_entries(source: TarSource) -> Iterator[tuple[TarEntry, DataReader]]:
-    """Entries in order, each with a function that gives its data. Raises InvalidArgument on what is no sound tar.
+    """Yield each entry with a function that streams its data. Raises InvalidArgument if the archive is malformed.
 
-    The whole stream is consumed, so that a digest over it is complete.
+    The whole stream is consumed, so that a digest computed over it is complete.
     """
     global_records: dict[bytes, bytes] = {}
     records: dict[bytes, bytes] = {}
@@ -106,7 +107,7 @@ def read_entries(source: TarSource) -> Iterator[tuple[TarEntry, DataReader]]:
 
 
 class _EntryData:
-    """An entry's data, followed by its padding, whether its reader took it or not."""
+    """Streams an entry's data, and skips whatever the consumer left unread along with the padding."""
 
     def __init__(self, source: TarSource, size: int) -> None:
         self._source = source
@@ -115,7 +116,7 @@ class _EntryData:
         self._sparse: SparseMap | None = None
 
     def read_sparse_map(self, entry: TarEntry, header: bytes, records: dict[bytes, bytes]) -> TarEntry:
-        """The entry of a sparse file with its true size; from now on its holes are read, too."""
+        """Read the sparse map and return the entry with its expanded size. Later reads include the holes."""
         if header[156:157] == _SPARSE:
             found = sparse.parse_gnu_map(header, self._source.read, _parse_number)
         else:
@@ -127,7 +128,7 @@ class _EntryData:
         return entry._replace(name=name, size=found.size, segments=found.segments)
 
     def views(self) -> Iterator[memoryview]:
-        """Holes of a sparse file are pieces of sparse.ZEROES."""
+        """Yield the data. Holes in a sparse file are slices of `sparse.ZERO_VIEW`."""
         return self._sparse.expand(self._read_stored) if self._sparse else self._read_stored(self._remaining)
 
     def skip(self) -> None:
@@ -151,7 +152,7 @@ def _may_be_sparse(header: bytes, records: dict[bytes, bytes]) -> bool:
 
 
 def _next_header(source: TarSource) -> bytes:
-    """The next header block; empty at the end of the archive."""
+    """Return the next header block, or b"" at the end of the archive."""
     header = source.read(BLOCK_SIZE)
     if not header or header.count(0) == BLOCK_SIZE:
         return b""
@@ -164,7 +165,7 @@ def _next_header(source: TarSource) -> bytes:
 
 
 def _parse_number(text: bytes) -> int:
-    """A header's number: octal digits, or base 256 where its first bit is set (GNU)."""
+    """Parse a numeric header field: octal, or base 256 if the high bit is set (GNU)."""
     if text[0] & 0x80:
         value = int.from_bytes(text, "big", signed=True)
         return value if text[0] == 0xFF else value + (1 << (8 * len(text) - 1))
@@ -188,7 +189,7 @@ def _read_extended_header(source: TarSource, kind: bytes, size: int) -> dict[byt
 
 
 def _pax_records(data: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """ "length key=value\\n" records."""
+    """Parse records of the form `length key=value`, each terminated by a newline."""
     position = 0
     while position < len(data):
         digits, space, _ = data[position : position + 20].partition(b" ")
@@ -205,7 +206,7 @@ def _parse_entry(header: bytes, records: dict[bytes, bytes]) -> TarEntry:
     kind = FILE if header[156:157] in (_OLD_FILE, _CONTIGUOUS, _SPARSE) else header[156:157]
     name = _decode_name(records.get(b"path") or _header_name(header))
     if kind == FILE and header[156:157] == _OLD_FILE and name.endswith("/"):
-        kind = DIRECTORY  # archives older than ustar
+        kind = DIRECTORY  # pre-ustar convention
     if kind not in _SUPPORTED_TYPES:
         raise InvalidArgument(f"the archive's entry {name!r} has the type {kind!r}, which is not supported")
     device = kind in (CHAR_DEVICE, BLOCK_DEVICE)

@@ -1,1 +1,1 @@
-"""The network of one node, put together."""
+"""Assembles the network components of one node and coordinates them. `LocalNetworks` is the entry point."""

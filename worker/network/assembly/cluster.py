@@ -1,6 +1,6 @@
-"""The cluster's networks on this node: overlay networks as bridges that reach other nodes, service addresses, names and published ports.
+"""Applies the cluster's network state to this node: overlay networks, service VIPs, DNS names and published ports.
 
-Follows what the control plane says (ClusterNetworks of base.py) and decides nothing.
+The control plane makes all decisions and delivers them through the `ClusterNetworks` protocol in worker/network/base.py.
 """
 
 from __future__ import annotations
@@ -68,10 +68,10 @@ class ClusterNetworkManager:
         self._networks_changed = asyncio.Condition()
 
     async def ensure_network(self, model: Network, *, patient: bool = False) -> None:
-        """Make the network known; its bridge comes with the first sandbox. Idempotent; Conflict where a subnet is in use.
+        """Register the network. Its bridge is created with the first sandbox. Idempotent.
 
-        Forbidden where it became another one while sandboxes are on it. `patient`: first waits a while for the end of a removed network
-        that had the subnet.
+        If `patient` is set, first wait for a deleted cluster network that still holds the subnet to be removed. Raises Conflict
+        if a subnet is in use, and Forbidden if the network has changed while sandboxes are attached.
         """
         async with self._networks_changed:
             if patient:
@@ -99,7 +99,11 @@ class ClusterNetworkManager:
         await self._lifecycle.add(LiveNetwork(model, cluster=True))
 
     async def remove_unused(self, needed: Callable[[], Collection[str]]) -> None:
-        """Asked anew for each network, as long as none comes in between: whoever needs one says so before `ensure`."""
+        """Remove the cluster networks that have no endpoints and are not in `needed()`.
+
+        `needed` is called again for each network. To avoid a race, callers must add a network to it before calling
+        `ensure_network`.
+        """
         async with self._networks_changed:
             for network in self._catalog:
                 if network.cluster and not network.endpoints and network.id not in needed():
@@ -108,7 +112,7 @@ class ClusterNetworkManager:
             await self._tear_down_idle_ingress()
 
     async def set_peers(self, peers: Sequence[Peer]) -> None:
-        """A node's own address on the ingress network may be among them: ports are published anew by it."""
+        """Apply the full set of peers, then republish ports, because the peers may include this node's ingress address."""
         self._overlays.set_peers(peers)
         self._firewall.set_data_paths(self._overlays.data_paths())
         await self._dns.set_remote_containers(peers)
@@ -126,7 +130,7 @@ class ClusterNetworkManager:
         await self._publish_ports(endpoints)
 
     async def _publish_ports(self, endpoints: Sequence[ServiceEndpoint]) -> None:
-        """The ingress network is realised here as long as something is led to by it, also where no task is on it."""
+        """Publish ports and routes. The ingress bridge is set up whenever a service uses it, even if no task runs here."""
         network = self._ingress_network()
         if network is not None and any(map(_uses_ingress, endpoints)):
             await self._bridges.set_up(network)
@@ -143,13 +147,13 @@ class ClusterNetworkManager:
         await self._tear_down_idle_ingress()
 
     async def _tear_down_idle_ingress(self) -> None:
-        """Every node knows the ingress network; it is realised only where it is needed."""
+        """Tear down the ingress bridge if no service needs it. The network itself stays registered on every node."""
         network = self._ingress_network()
         if network is not None and self._endpoints is not None and not any(map(_uses_ingress, self._endpoints)):
             await self._bridges.tear_down_if_unused(network)
 
     def describe_port_owner(self, protocol: str, port: int) -> str:
-        """ "service web", which publishes the port on all nodes; "" where none does."""
+        """Return the service that publishes the port, such as "service web", or "" if there is none."""
         users = (
             f"service {endpoint.service_name}"
             for endpoint in self._endpoints or ()
@@ -173,7 +177,7 @@ class ClusterNetworkManager:
 
 
 def _uses_ingress(endpoint: ServiceEndpoint) -> bool:
-    """From all nodes, by the ingress network."""
+    """Return whether the service is reachable from every node through the ingress network."""
     return bool(endpoint.ports or endpoint.web)
 
 
@@ -186,5 +190,5 @@ def vips_by_network(endpoints: Iterable[ServiceEndpoint]) -> Mapping[str, Mappin
 
 
 def _ready_addresses(endpoint: ServiceEndpoint) -> Backends:
-    """In a fixed order, so that an unchanged set reads as unchanged."""
+    """Return the addresses of the ready tasks, sorted so that an unchanged set compares equal."""
     return tuple(sorted(backend.address for backend in endpoint.backends if backend.ready and backend.address))

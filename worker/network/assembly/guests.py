@@ -1,6 +1,7 @@
-"""Guests: users' containers on the cluster's networks. Their places there are the control plane's to give.
+"""Attaches standalone containers to cluster networks, with addresses allocated by the control plane.
 
-Networks of this node pass through unchanged, and tasks' containers never come here: their assignments have it all.
+Attachments to local networks pass through unchanged. Task containers bypass this module, because their assignments include
+addresses.
 """
 
 from __future__ import annotations
@@ -19,22 +20,20 @@ from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.live import container_dns_names
 from worker.network.model.records import Endpoint
 
-DETACH_RETRY_DELAY = 0.5  # seconds until a place is given back that no manager took back
+DETACH_RETRY_DELAY = 0.5  # seconds
 
 log = structlog.get_logger()
 
 
 class ClusterAttachments:
-    """Keeps which container holds places on which networks, from before they are asked for until they are given back."""
+    """Tracks each container's attachments to cluster networks, from just before the request until the release."""
 
     def __init__(self, plane: ControlPlane, catalog: NetworkCatalog, cluster: ClusterNetworkManager) -> None:
         self._control_plane = plane
         self._catalog = catalog
         self._cluster = cluster
         self._networks_by_container: dict[str, set[str]] = {}
-        self._pending_detaches: set[tuple[str, str]] = (
-            set()
-        )  # (container's id, network's) of places that no manager took back yet
+        self._pending_detaches: set[tuple[str, str]] = set()  # (container ID, network ID) pairs to retry
         self._retry_needed = asyncio.Event()
         self._detach_lock = asyncio.Lock()
 
@@ -45,20 +44,20 @@ class ClusterAttachments:
         return {network_id for held in self._networks_by_container.values() for network_id in held}
 
     def restore(self, container_id: str, network_ids: Iterable[str]) -> None:
-        """Places of an earlier daemon."""
+        """Record attachments made by a previous daemon."""
         for network_id in network_ids:
             if (network := self._catalog.get(network_id)) is not None and network.cluster:
                 self._networks_by_container.setdefault(container_id, set()).add(network_id)
 
     async def attach(self, spec: SandboxSpec, wish: Attachment) -> Attachment:
-        """The container's wish with the network's id and the addresses that the control plane gave, and the network known here.
+        """Allocate addresses from the control plane, register the network, and return the request with the network ID and addresses.
 
-        Raises NotFound, Forbidden (not attachable, address in use), Conflict (no address is free), Unavailable. What it
-        holds then is given back by `leave` or `leave_all`.
+        Raises NotFound, Forbidden (not attachable, or address in use), Conflict (no free address) or Unavailable. After a
+        failure, call `detach` or `detach_all` to release anything that was allocated.
         """
         if self._is_local(wish.network):
             return wish
-        async with self._detach_lock:  # what is owed is an earlier place, not the one that comes now
+        async with self._detach_lock:  # a pending detach must not release the new attachment
             self._pending_detaches = {owed for owed in self._pending_detaches if owed[0] != spec.container_id}
         held = self._networks_by_container.setdefault(spec.container_id, set())
         try:
@@ -73,7 +72,7 @@ class ClusterAttachments:
         return Attachment(network=place.network.id, settings=settings)
 
     async def rename(self, spec: SandboxSpec, endpoints: Iterable[Endpoint]) -> None:
-        """Tell the other nodes the container's new names. Where the control plane does not hear it now, the old ones stay there."""
+        """Publish the container's new DNS names. If the control plane is unreachable, other nodes keep the old names."""
         for endpoint in endpoints:
             if endpoint.network_id in self._networks_by_container.get(spec.container_id, ()):
                 addresses = [text.partition("/")[0] for text in (endpoint.ipv4, endpoint.ipv6) if text]
@@ -85,7 +84,7 @@ class ClusterAttachments:
                     log.warning("other nodes keep a container's old name", container=spec.name, error=str(error))
 
     async def run(self) -> None:
-        """Give back what no manager took back, for ever: until then other nodes tell of a container that is gone."""
+        """Retry failed detaches forever. Until a detach succeeds, other nodes still resolve the removed container."""
         while True:
             await self._retry_needed.wait()
             self._retry_needed.clear()
@@ -105,7 +104,7 @@ class ClusterAttachments:
             self._pending_detaches.discard(owed)
 
     async def detach(self, container_id: str, network_id: str) -> None:
-        """Idempotent. Where the control plane does not hear it now, it is told again, and by the next session."""
+        """Release an attachment. Idempotent. A failure is retried in the background, and the next session also reports the release."""
         if network_id not in self._networks_by_container.get(container_id, ()):
             return
         self._networks_by_container[container_id].discard(network_id)

@@ -1,6 +1,6 @@
-"""Taking networks in and letting them go: record, bridge and firewall in the order that a kill at any point allows.
+"""Adds and removes a network's record, bridge and firewall rules in a crash-safe order.
 
-The record is the first thing there and the last one gone: a new daemon makes whole again whatever has one.
+The record is written first and deleted last. After a crash, the next daemon restores every network that has a record.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class NetworkLifecycle:
         self._firewall = firewall
 
     async def add(self, network: LiveNetwork) -> None:
-        """All or nothing. A local network gets its bridge now, the cluster's with its first sandbox."""
+        """Add the network, or roll back on failure. A local network gets its bridge now, a cluster network with its first sandbox."""
         self._catalog.add(network)
         try:
             self._records.save_network(network.model, cluster=network.cluster)
@@ -30,14 +30,14 @@ class NetworkLifecycle:
             if network.mode == "bridge":
                 self._firewall.add_network(network.rules)
         except BaseException:
-            # A bridge that could not be realised is somebody else's interface: it stays.
+            # If setup failed, an interface with that name belongs to something else and must not be deleted.
             if network.index:
                 await self._bridges.tear_down(network)
             self._unregister(network)
             raise
 
     async def remove(self, network: LiveNetwork) -> None:
-        """Raises Forbidden while a sandbox is on it. Its subnets stay in use until everything is gone."""
+        """Remove the network. Its subnets stay reserved until removal completes. Raises Forbidden if a sandbox is attached."""
         _check_no_endpoints(network)
         network.removing = True
         try:

@@ -1,7 +1,7 @@
-"""LocalNetworks: the network of one node, put together. Implements Networks and ClusterNetworks of base.py.
+"""Implements the `Networks` and `ClusterNetworks` protocols of worker/network/base.py for one node.
 
-Owns the life of networks (create, remove, recover); the life of sandboxes is in sandboxes.py. All is in the network
-namespace in which the daemon runs. A daemon's end touches no container's network: shut_down() only lets go.
+This module creates, removes and recovers networks in the daemon's network namespace. worker/network/sandbox/sandboxes.py manages
+sandboxes. Stopping the daemon does not affect container networking.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ log = structlog.get_logger()
 
 
 class LocalNetworks:
-    """Start with start_up(), then recover(); end with shut_down()."""
+    """Owns all network components of a node. Call `start_up`, then `recover`, and finally `shut_down`."""
 
     def __init__(self, settings: Settings, events: EventBus, plane: ControlPlane) -> None:
         self._settings = settings
@@ -146,9 +146,7 @@ class LocalNetworks:
         )
         self._stack = AsyncExitStack()
         self._group: asyncio.TaskGroup | None = None
-        self._needed_networks: Callable[[], Collection[str]] | None = (
-            None  # networks, as the control plane's side told last
-        )
+        self._needed_networks: Callable[[], Collection[str]] | None = None  # from the last `remove_unused` call
         self.preserves_client_ip = False
 
     def _describe_port_publisher(self, protocol: str, port: int) -> str:
@@ -167,7 +165,7 @@ class LocalNetworks:
         return protocol == "tcp" and self.web.yield_port(port)
 
     async def start_up(self) -> None:
-        """Read what is on disk, make the predefined networks known, bring the firewall to exactly that state."""
+        """Load the records from disk, register the predefined networks and rebuild the firewall to match."""
         self._stack.callback(self._dns.resolver.close)
         group = self._group = await self._stack.enter_async_context(asyncio.TaskGroup())
         self.preserves_client_ip = await self._threads.run(return_path.is_supported)
@@ -200,7 +198,7 @@ class LocalNetworks:
         )
 
     async def shut_down(self) -> None:
-        """Let go of sockets and threads. Namespaces, interfaces, rules and files stay for the containers."""
+        """Close sockets and threads. Namespaces, interfaces, rules and files remain for the running containers."""
         await self._stack.aclose()
         self._ports.close()
         self._ingress.close()
@@ -272,7 +270,10 @@ class LocalNetworks:
         return settings
 
     async def _resolve_attachments(self, spec: SandboxSpec) -> SandboxSpec:
-        """The spec with the places that the control plane gives. In turn: what fails is given back as a whole."""
+        """Return the spec with addresses from the control plane.
+
+        Attachments are sequential, so a failure can be rolled back completely.
+        """
         places = [await self._attachments.attach(spec, wish) for wish in spec.attachments]
         return msgspec.structs.replace(spec, attachments=tuple(places))
 
@@ -284,8 +285,11 @@ class LocalNetworks:
         self._schedule_cleanup([found])
 
     def _schedule_cleanup(self, left: Iterable[LiveNetwork]) -> None:
-        """Let go of the cluster's networks that nobody is on any more. The managers need not have told this node anything of a place
-        that came and went."""
+        """Schedule the removal of cluster networks that have no endpoints left.
+
+        A short-lived attachment may never appear in this node's assignments, so no update from the managers would trigger the
+        cleanup.
+        """
         idle = any(network.cluster and not network.endpoints for network in left)
         if idle and self._needed_networks is not None and self._group is not None:
             self._group.create_task(self._try_remove_unused(self._needed_networks), name="networks that were left")
@@ -300,12 +304,12 @@ class LocalNetworks:
         return self._sandboxes.describe(container_id)
 
     def resolve_address(self, name: str, networks: Iterable[str]) -> str:
-        """Where somebody of this name is on one of the networks, by their ids; "" where nobody is."""
+        """Return the first address of `name` on the networks with these IDs, or "" if it does not resolve."""
         found = (address for network in networks for address in self._dns.addresses(network, name))
         return next(found, "")
 
     async def open_socket(self, container_id: str, address: str) -> socket.socket:
-        """One for TCP to `address`, as a program in the container would have it. Raises NotFound."""
+        """Open an unconnected TCP socket in the container's namespace, for the IP version of `address`. Raises NotFound."""
         sandbox = self.sandbox(container_id)
         if sandbox is None:
             raise NotFound("the container has no network")
@@ -332,10 +336,10 @@ class LocalNetworks:
             elif network.macvlan_mode and network.endpoints:
                 await self._recover_macvlan(network)
             elif network.cluster and not network.model.spec.ingress:
-                await self._bridges.tear_down(network)  # what an earlier daemon had there, nobody needs
+                await self._bridges.tear_down(network)  # unused leftover of a previous daemon
 
     async def _recover_macvlan(self, network: LiveNetwork) -> None:
-        """The parent is the host's, and may be gone: containers then are without that network."""
+        """Recover a macvlan network. If its parent interface no longer exists, its containers continue without that network."""
         try:
             await self._bridges.set_up(network, recovering=True)
         except InvalidArgument as error:
@@ -448,7 +452,7 @@ class LocalNetworks:
 
 
 def _network_without_ipam(spec: NetworkSpec) -> Network:
-    """host and none: no addresses of ours."""
+    """Build a network without IPAM pools, for the host and none drivers."""
     now = datetime.now(UTC)
     ipam = IPAM(driver="default", config=[])
     return Network(id=hex_id(), created_at=now, updated_at=now, spec=spec, ipam=ipam)

@@ -1,5 +1,5 @@
-"""The doctor: compares what the network of this node should be with what the kernel has, names what differs, repairs it.
+"""Detects and repairs drift between this node's desired network state and the kernel.
 
-Each part of the network offers checks (checks.py): what is wanted, pure, and how to read what is there. One comparer
-(checks.py, doctor.py) does the rest.
+Each module provides checks (worker/network/checks.py) for one component. A check computes the desired state without side effects
+and reads the observed state. worker/network/doctor/doctor.py compares the two and runs the repairs.
 """

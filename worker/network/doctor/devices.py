@@ -1,4 +1,4 @@
-"""What the doctor looks at on the host: each network's bridge, its tunnel and what is in it, and devices that nobody wants."""
+"""Checks the host's devices: each network's bridge, its VXLAN tunnel and forwarding entries, and orphaned devices."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ Facts = dict[Resource, str]
 
 
 class DeviceChecks:
-    """`mark`: how the aliases of this daemon's devices begin."""
+    """Provides the device checks. `mark` is the alias prefix of the devices that this daemon owns."""
 
     def __init__(
         self, mark: str, catalog: NetworkCatalog, bridges: Bridges, overlays: Overlays, threads: NamespaceThreads
@@ -78,7 +78,7 @@ class DeviceChecks:
         }
 
     def _expected_device_names(self) -> set[str]:
-        """Of all devices that there may be: also those that are being made, or taken away, just now."""
+        """Return the names of all devices that may exist, including those being created or removed."""
         realised = [network for network in self._catalog if network.index or _may_have_devices(network)]
         return {network.options.interface for network in realised} | {overlays.tunnel_name(n) for n in realised}
 
@@ -101,7 +101,7 @@ class DeviceChecks:
 
 
 def _may_have_devices(network: LiveNetwork) -> bool:
-    """Whether its devices may be there although it is not realised: just now, or until the control plane was heard."""
+    """Return whether the network may have devices without being set up: during a change, or before the control plane has responded."""
     return network.lock.locked() or network.removing or network.model.spec.ingress
 
 
@@ -116,7 +116,7 @@ def _desired_bridge_facts(network: LiveNetwork) -> Facts | None:
 
 
 def _read_bridge(network: LiveNetwork) -> Facts:
-    """Of addresses that are not wanted only those that a node's own place gave the bridge: users may add some of theirs."""
+    """Read the bridge's state. Users may add their own addresses, so extra ones count only if the bridge is marked `exact`."""
     wanted = bridges.build_bridge_spec(network, network.node_addresses)
     with NetlinkSocket() as sock:
         found = rtnl.get_link(sock, wanted.name)

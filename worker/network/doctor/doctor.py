@@ -1,7 +1,7 @@
-"""The doctor itself: looks at checks when asked, and by itself in slow rounds; what differs for long enough is told or repaired.
+"""Runs the network checks, on demand and in a slow background scan, and reports or repairs persistent differences.
 
-A look beside running changes may find what is only on its way. So what differs counts when it differs at a second look a moment
-later, and was wanted the same at both.
+A check can observe a change that is still in progress. A difference therefore counts only if a second comparison shortly
+afterward confirms it and the desired state was the same both times.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from worker.network.doctor import tables
 from worker.network.kernel import namespaces
 from worker.network.kernel.namespaces import NamespaceThreads
 
-SCAN_PERIOD = 300.0  # seconds in which all checks get their turn
-STARTUP_DELAY = 5.0  # seconds after a start in which all is on its way yet
-MIN_CHECK_INTERVAL = 0.25  # seconds between two checks of a round, at least
-RECHECK_DELAY = 0.3  # seconds between two looks
-MAX_RECHECKS = 5  # at things that are wanted otherwise each time
-MAX_CONCURRENT_CHECKS = 4  # checks that are looked at together when asked
-MAX_LOGGED_DIFFERENCES = 20  # lines of the log about one repair
+SCAN_PERIOD = 300.0  # seconds for one pass over all checks
+STARTUP_DELAY = 5.0  # seconds to let the network converge after startup
+MIN_CHECK_INTERVAL = 0.25  # seconds
+RECHECK_DELAY = 0.3  # seconds before a difference is checked again
+MAX_RECHECKS = 5  # limit while the desired state keeps changing
+MAX_CONCURRENT_CHECKS = 4  # for on-demand runs
+MAX_LOGGED_DIFFERENCES = 20  # per repair
 
 T = TypeVar("T")
 
@@ -35,29 +35,29 @@ log = structlog.get_logger()
 
 
 class NetworkDoctor:
-    """`sources` name the checks there are at any time."""
+    """Detects and repairs network drift. `sources` return the current checks."""
 
     def __init__(self, threads: NamespaceThreads, sources: Sequence[CheckSource]) -> None:
         self._threads = threads
         self._sources = sources
-        self._verified_tables: dict[
-            str, tuple[int, NftTable]
-        ] = {}  # tables as they were found right, with their generation
+        self._verified_tables: dict[str, tuple[int, NftTable]] = {}  # last matching (generation, table)
         self.comparison_count = 0
         self.repairs: Counter[str] = Counter()  # by the first word of the check's name
-        self._unrepaired: dict[str, int] = {}  # differences that the last repair did not remove, by the check's name
+        self._unrepaired: dict[str, int] = {}  # unrepaired differences, by check name
 
     @property
     def unrepaired_count(self) -> int:
-        """How many differences stay although a repair was tried."""
+        """Return the number of differences that remain after a repair attempt."""
         return sum(self._unrepaired.values())
 
     async def run_checks(self, networks: Collection[str] | None = None, *, repair: bool = False) -> list[Difference]:
-        """What differs, of the networks with these ids or (None) of all and of the whole node. Nothing is assumed to be right
-        because it was before. Those that were repaired are told, too."""
+        """Return the differences, including repaired ones, for the networks with these IDs, or for the whole node if None.
+
+        Cached results are discarded first.
+        """
         self._verified_tables.clear()
         wanted = [c for c in self._current_checks() if networks is None or c.networks & set(networks)]
-        if repair:  # in order: ports need their bridge
+        if repair:  # sequential: a port needs its bridge repaired first
             found = [await self._run_check(check, repair=True) for check in wanted]
         else:
             free = asyncio.Semaphore(MAX_CONCURRENT_CHECKS)
@@ -65,7 +65,7 @@ class NetworkDoctor:
         return [difference for differences in found for difference in differences]
 
     async def run(self) -> None:
-        """Look after everything in turn, for ever: without delay at the start, and where something was wrong."""
+        """Run the automatic checks forever. The scan speeds up at startup and after it finds a difference."""
         hurry = True
         await asyncio.sleep(STARTUP_DELAY)
         while True:
@@ -92,7 +92,7 @@ class NetworkDoctor:
             yield from source()
 
     async def _run_check(self, check: Check, *, repair: bool) -> list[Difference]:
-        """A check that fails is a difference, too: it is about what cannot be read."""
+        """Run one check and optionally repair it. An error in the check is reported as a difference."""
         try:
             wrong = await self._confirmed_differences(check)
             if not wrong:
@@ -118,7 +118,7 @@ class NetworkDoctor:
             log.warning("the network was repaired", check=check.name, more=len(repaired) - MAX_LOGGED_DIFFERENCES)
 
     async def _confirmed_differences(self, check: Check) -> dict[Resource, str]:
-        """What differs at each of several looks: two, or more while what is wanted changes."""
+        """Return the differences that persist over two comparisons, or over more while the desired state keeps changing."""
         before, wrong = await self._compare_once(check)
         for _ in range(MAX_RECHECKS):
             if not wrong:
@@ -148,10 +148,10 @@ class NetworkDoctor:
         except FileNotFoundError:
             if check.namespace is None or check.namespace.exists():
                 raise
-            return None, {}  # its sandbox was closed meanwhile
+            return None, {}  # the sandbox was closed in the meantime
 
     async def _compare_table(self, check: Check, wanted: NftTable) -> dict[Resource, str]:
-        """Without reading it where nothing has changed since it was found right."""
+        """Compare an nftables table. Skip reading it if neither the ruleset nor the desired table has changed since the last match."""
         generation = await self._threads.run(partial(_run_in_check_namespace, check, tables.ruleset_generation))
         if self._verified_tables.get(check.name) == (generation, wanted):
             return {}

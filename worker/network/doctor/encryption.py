@@ -1,6 +1,6 @@
-"""What the doctor looks at of encrypted networks: the WireGuard device with its peers, and the table that watches over it.
+"""Checks the WireGuard device, its peers and the nftables table that blocks unencrypted traffic.
 
-Private keys are compared and never shown. Endpoints are not compared: WireGuard follows peers that move by itself.
+Private keys are compared but never reported. Peer endpoints are not compared, because WireGuard updates them when a peer roams.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Tracked connections that the doctor looks for: UDP flows that service addresses and ports led to somebody who is gone.
+"""Checks conntrack for stale UDP flows, which a VIP or published port routed to a backend that no longer exists.
 
-A client's datagrams would go on there, and to whoever gets the address next. There should be none.
+Such a flow keeps sending a client's datagrams to the old address, and later to the next container that gets it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from worker.network.overlay.overlays import Overlays
 from worker.network.sandbox.sandboxes import Sandboxes
 from worker.network.services.vips import VipBalancer
 
-MAX_SCANNED_FLOWS = 20_000  # flows of a namespace that only somebody who asks waits for: the kernel shows all or none
+MAX_SCANNED_FLOWS = 20_000  # skip larger tables: dumping all flows is too slow
 
 
 class FlowChecks:
@@ -62,7 +62,7 @@ class FlowChecks:
         }
 
     def _stale_addresses(self) -> list[tuple[LiveNetwork, str]]:
-        """Addresses on networks of the cluster that datagrams were led to, and that nobody has."""
+        """Return the cluster network addresses that are DNAT targets of UDP flows but are no longer assigned."""
         networks = [network for network in self._catalog if network.cluster]
         if not networks or conntrack.count_flows() > MAX_SCANNED_FLOWS:
             return []

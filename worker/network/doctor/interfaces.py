@@ -1,6 +1,6 @@
-"""What the doctor looks at for each sandbox: its ends on the bridges, and interfaces, addresses and routes inside.
+"""Checks each sandbox's bridge ports on the host, and the interfaces, addresses and routes in its namespace.
 
-The inside is looked at only when asked: a container with the capability to may have changed it on purpose.
+The namespace is checked only on demand, because a container with CAP_NET_ADMIN may have changed it on purpose.
 """
 
 from __future__ import annotations
@@ -96,10 +96,10 @@ class InterfaceChecks:
         return facts | self._route_facts(wires, name, self._sandboxes.desired_routes(container_id))
 
     def _read_interfaces(self, record: SandboxRecord) -> Facts:
-        """Only what is wanted: a container may have more of its own."""
+        """Read the interfaces and addresses that Shoal configured, ignoring any that the container added."""
         name, wires = record.spec.name, self._sandboxes.desired_interfaces(record.id) or ()
         if not namespaces.is_pinned(self._records.namespace_path(record.id)):
-            return {}  # it was closed meanwhile: the next look sees that
+            return {}  # closed in the meantime; the recheck will skip it
         with namespaces.run_in(self._records.namespace_path(record.id), NetlinkSocket) as sock:
             links = {link.name: link for link in rtnl.list_links(sock)}
             addresses = {(index, str(address)) for index, address in rtnl.list_prefixed_addresses(sock)}
@@ -124,7 +124,7 @@ class InterfaceChecks:
         return self._resource(wire, f"address {address} of container {name}")
 
     def _route_facts(self, wires: Sequence[InterfaceSpec], name: str, routes: Sequence[DefaultRoute]) -> Facts:
-        """Of routes by the interfaces that the container has from here."""
+        """Return facts for the default routes through interfaces that Shoal created."""
         by_interface = {wire.endpoint.interface: wire for wire in wires}
         return {
             self._resource(by_interface[r.interface], f"default route by {r.gateway} of container {name}"): r.interface

@@ -1,4 +1,4 @@
-"""What the doctor looks at of names: whether the resolver knows what it was told, and whether each sandbox reaches it."""
+"""Checks that the resolver's records match the daemon's and that each sandbox can query the resolver."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from worker.network.resolver import wire
 from worker.network.sandbox.sandboxes import Sandboxes
 
 Facts = dict[Resource, str]
-QUERY_ATTEMPTS, QUERY_TIMEOUT = 4, 1.0  # seconds: on a busy machine answers take their time
+QUERY_ATTEMPTS, QUERY_TIMEOUT = 4, 1.0  # timeout in seconds; a busy host responds slowly
 _IN_SYNC, _OUT_OF_SYNC = "as they were told", "other than they were told"
 
 
@@ -74,7 +74,7 @@ class DnsChecks:
         return Resource(network.name if network else "", f"the names of network {network_id} in the resolver")
 
     def _desired_own_record(self, record: SandboxRecord, network: LiveNetwork, endpoint: Endpoint) -> Facts | None:
-        """Others may share a name, so that more addresses may answer to it; its own is the least."""
+        """Expect the container's name to resolve to its own address. A shared name may also return other addresses."""
         if self._sandboxes.desired_interfaces(record.id) is None or not self._dns.resolver.is_serving(record.id):
             return None
         return {_own_record_resource(record, network, endpoint): _own_address(endpoint)}
@@ -89,7 +89,7 @@ def _own_address(endpoint: Endpoint) -> str:
 
 
 def _query_own_name(thing: Resource, endpoint: Endpoint, network: LiveNetwork) -> Facts:
-    """What the calling thread's namespace's resolver says of the container's own name."""
+    """Query the resolver for the container's own name, from the calling thread's namespace."""
     kind = wire.A if endpoint.ipv4 else wire.AAAA
     name = wire.encode_name(f"{endpoint.dns_names[0]}.{network.name}")
     query = os.urandom(2) + struct.pack(">5H", 0x0100, 1, 0, 0, 0) + name + struct.pack(">HH", kind, 1)

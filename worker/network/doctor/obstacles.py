@@ -1,7 +1,7 @@
-"""Other programs' firewalls that cut containers off: what one table of nftables drops, no other one can accept.
+"""Detects other firewalls that block container traffic. In nftables, one table cannot accept a packet that another table drops.
 
-Found are chains of the hook `forward` that drop in the end, and have no rules for a network's bridge in both directions. They are only
-named, with the command that adds such rules: that firewall is not ours.
+The check finds `forward` chains that drop by default and do not accept a network's bridge in both directions. Shoal does not own
+those chains, so it only reports them, along with the command that adds the missing rules.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ _TABLE = re.compile(r"table (\S+) (\S+) {")
 _CHAIN = re.compile(r"chain (\S+) {")
 _FORWARD = re.compile(r"type filter hook forward .*; policy (\w+);")
 _DROP_VERDICTS = ("drop", "reject")
-_ACCEPT_RULE = re.compile(r"\b(accept|\S*trusted)$")  # firewalld's zone of that name accepts all
+_ACCEPT_RULE = re.compile(r"\b(accept|\S*trusted)$")  # firewalld's trusted zone accepts everything
 
 
 class BlockingChain(msgspec.Struct, frozen=True):
-    """A chain that drops what its table's `rules` do not accept."""
+    """Describes a forward chain that drops every packet that its table's `rules` do not accept."""
 
     family: str
     table: str
@@ -46,7 +46,7 @@ class BlockingChain(msgspec.Struct, frozen=True):
         return any(found and fnmatchcase(interface, found[1]) for found in patterns)
 
     def fix_command(self, interface: str) -> str:
-        """The command that opens the chain for a bridge, in the words of the program whose chain it is."""
+        """Return the command that allows the bridge's traffic, for the tool that manages the chain."""
         if self.table == "firewalld":
             return f"firewall-cmd --permanent --zone=trusted --add-interface={interface} && firewall-cmd --reload"
         ways = ("-i", "-o")
@@ -59,9 +59,9 @@ class BlockingChain(msgspec.Struct, frozen=True):
 
 
 def parse_blocking_chains(listing: str) -> Iterator[BlockingChain]:
-    """Those of one table, as nft lists it."""
+    """Yield the blocking chains in the nft listing of one table."""
     family, table, chain, last = "", "", "", ""
-    ending: dict[str, str] = {}  # by base chain, what becomes of a packet that no rule of it accepts
+    ending: dict[str, str] = {}  # default verdict of each base chain
     rules = []
     for line in map(str.strip, listing.splitlines()):
         if opened := _TABLE.fullmatch(line):
@@ -108,7 +108,7 @@ def _read_blocking_facts(name: str, network: BridgeRules) -> Facts:
 
 @lru_cache(maxsize=1)
 def _load_blocking_chains(namespace: int, generation: int) -> tuple[BlockingChain, ...]:
-    """Those of the calling thread's namespace, read once for all networks until some table changes."""
+    """Return the blocking chains in the calling thread's namespace. The arguments only serve as the cache key."""
     tables = _forwarding_tables(nft.apply_script("list chains\n"))
     return tuple(
         obstacle for table in tables for obstacle in parse_blocking_chains(nft.apply_script(f"list table {table}\n"))
@@ -116,7 +116,7 @@ def _load_blocking_chains(namespace: int, generation: int) -> tuple[BlockingChai
 
 
 def _forwarding_tables(chains: str) -> list[str]:
-    """Those with a chain of the hook, by the listing of all chains' heads."""
+    """Return the tables that have a forward hook, given the output of `list chains`."""
     table, wanted = "", []
     for line in map(str.strip, chains.splitlines()):
         if opened := _TABLE.fullmatch(line):
@@ -127,4 +127,4 @@ def _forwarding_tables(chains: str) -> list[str]:
 
 
 async def _skip_repair() -> None:
-    """The remedy is the administrator's."""
+    """Leave the repair to the administrator."""

@@ -1,4 +1,4 @@
-"""The tables of nftables that the doctor looks at: the host's, of service ports, and of service addresses in each sandbox."""
+"""Checks the nftables tables: the host firewall, service ports, anti-spoofing, and each sandbox's VIPs and return path."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def _return_path_facts(thing: Resource, *, right: bool) -> Facts:
 
 
 class RuleChecks:
-    """`table`: the name of the host's."""
+    """Provides the nftables checks. `table` is the name of the host's table."""
 
     def __init__(
         self,
@@ -78,7 +78,7 @@ class RuleChecks:
             )
 
     async def rebuild(self) -> None:
-        """Bring the host's table to exactly what there should be."""
+        """Replace the host's table with the desired rules."""
         self._firewall.rebuild(self._bridge_rules(), self._publisher.active_forwards())
         await self._publisher.flush_misrouted_flows()
 

@@ -1,5 +1,7 @@
-"""Reading nftables as facts. What a table should be is found by making it in an empty namespace and reading it back: so any
-script that makes a table can be compared, without knowing what it means. Blocking: for pool threads.
+"""Reads nftables tables as facts. All calls block and must run in a pool thread.
+
+The desired facts come from applying the table's script in an empty namespace and listing the result. Any script can therefore be
+compared without parsing it.
 """
 
 from __future__ import annotations
@@ -13,13 +15,13 @@ from worker.network.kernel import namespaces, nft
 from worker.network.kernel.netlink import NETLINK_NETFILTER, Message, NetlinkSocket, parse_attributes
 from worker.network.kernel.nft import NftError
 
-_GET_GENERATION = 10 << 8 | 16  # NFT_MSG_GETGEN of the subsystem nftables
+_GET_GENERATION = 10 << 8 | 16  # NFT_MSG_GETGEN in the nftables subsystem
 _BLOCK = re.compile(r"(table|chain|set|map) (.+) {")
 _ELEMENTS = "elements = {"
 
 
 def desired_facts(table: NftTable) -> Facts:
-    """What the table's script makes."""
+    """Return the facts that the table's script produces in an empty namespace."""
 
     def apply_and_list() -> str:
         nft.apply_script(table.script)
@@ -29,7 +31,7 @@ def desired_facts(table: NftTable) -> Facts:
 
 
 def read_facts(table: NftTable) -> Facts:
-    """What the calling thread's namespace has."""
+    """Return the table's facts in the calling thread's namespace, or none if the table is missing."""
     try:
         return parse_listing(nft.apply_script(_list_command(table)), table)
     except NftError as error:
@@ -39,19 +41,19 @@ def read_facts(table: NftTable) -> Facts:
 
 
 def existence_facts(table: NftTable) -> Facts:
-    """That there is such a table."""
+    """Return only the fact that the table exists."""
     return {Resource("", _describe_table(table)): PRESENT}
 
 
 def ruleset_generation() -> int:
-    """The number of the last change to any table of the calling thread's namespace."""
+    """Return the ruleset generation of the calling thread's namespace. Every change to any table increments it."""
     with NetlinkSocket(NETLINK_NETFILTER) as sock:
         payload = sock.get(Message(_GET_GENERATION, struct.pack(">BBH", 0, 0, 0)))
     return int.from_bytes(parse_attributes(payload[4:])[1], "big")
 
 
 def parse_listing(listing: str, table: NftTable) -> dict[Resource, str]:
-    """nft's listing: tables, chains, sets and maps are things, and so are their rules and elements."""
+    """Parse an nft listing into one fact per table, chain, set, map, rule and element."""
     found: dict[Resource, str] = {}
     inside, number = "", 0
     where = _describe_table(table)
@@ -74,7 +76,7 @@ def _describe_table(table: NftTable) -> str:
 
 
 def _logical_lines(listing: str) -> Iterator[str]:
-    """Lines, with elements that go over several in one."""
+    """Yield the listing's lines, joining element lists that span several lines."""
     begun = ""
     for line in map(str.strip, listing.splitlines()):
         if begun or line.startswith(_ELEMENTS):

@@ -1,1 +1,1 @@
-"""What may pass: isolation, masquerading, published ports, forged addresses."""
+"""Implements the host firewall in nftables: network isolation, masquerading, published container ports and anti-spoofing."""

@@ -1,10 +1,9 @@
-"""What containers may send: frames from their own MAC and IP addresses only, on whatever network they are. Texts for nft, and when
-to apply them.
+"""Restricts containers to sending frames from their own MAC and IP addresses.
 
-One table of family bridge in the daemon's namespace: constant rules, and for each container's port elements with what is its own. It is
-filled before a port is up and emptied after it is gone. So a container cannot take another one's traffic by ARP, neighbour
-advertisements or its MAC address, nor speak in another one's name, raw sockets or not. Routers, VLANs and other protocols than ARP
-and IP are the host's business, not a container's.
+One bridge-family table in the daemon's namespace holds fixed rules, plus set elements with the addresses of each container's
+port. The elements are added before the port comes up and removed after it goes down. Even with raw sockets, a container cannot
+impersonate another one or divert its traffic through ARP, neighbor advertisements or a forged MAC address. Router advertisements,
+VLAN frames and protocols other than ARP and IP are dropped.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ log = structlog.get_logger()
 
 
 def table_script(name: str) -> str:
-    """The table with its chains and empty sets, replacing what may be there under that name."""
+    """Return the script that creates the table with empty sets, replacing any existing table of that name."""
     return f"""table bridge {name}
 delete table bridge {name}
 table bridge {name} {{
@@ -60,7 +59,7 @@ table bridge {name} {{
 
 
 class _NftValue(NamedTuple):
-    """As nft's language has it, and as the kernel does."""
+    """Holds a value both in nft syntax and in the kernel's binary format."""
 
     text: str
     packed: bytes
@@ -69,7 +68,7 @@ class _NftValue(NamedTuple):
 class _SetElement(NamedTuple):
     set: str
     key: tuple[_NftValue, ...]
-    value: _NftValue = _NftValue("", b"")  # in a map
+    value: _NftValue = _NftValue("", b"")  # only for maps
 
     @property
     def text(self) -> str:
@@ -81,7 +80,7 @@ class _SetElement(NamedTuple):
 
 
 def element_commands(name: str, endpoints: Iterable[Endpoint]) -> str:
-    """Commands that guard the endpoints' ports."""
+    """Return the commands that add the endpoints' addresses to the table."""
     sets: dict[str, list[str]] = {}
     for element in _endpoint_elements(endpoints):
         sets.setdefault(element.set, []).append(element.text)
@@ -111,7 +110,7 @@ def _mac_value(text: str) -> _NftValue:
 
 
 def _ipv6_addresses(endpoint: Endpoint) -> list[IPv6Address]:
-    """With the link-local one that follows from the MAC address."""
+    """Return the endpoint's IPv6 addresses, including the link-local address derived from its MAC address."""
     own = [IPv6Address(interface.ip.packed) for interface in endpoint.addresses if interface.version == 6]
     if not endpoint.ipv6:
         return own
@@ -121,18 +120,21 @@ def _ipv6_addresses(endpoint: Endpoint) -> list[IPv6Address]:
 
 
 class AntiSpoofing:
-    """The live table. Each call is one transaction. On a kernel without nftables for bridges it does nothing, and says so."""
+    """Maintains the anti-spoofing table, with one transaction per call.
+
+    If the kernel lacks nftables support for bridges, it logs an error and does nothing.
+    """
 
     def __init__(self, name: str) -> None:
         self._name = name
         self._nft = NftContext()
-        # For what each container's start and end do: by nft that takes five times as long.
+        # Container starts and stops use netlink directly, because libnftables takes five times as long.
         self._socket = NetlinkSocket(NETLINK_NETFILTER)
-        self._endpoints: dict[str, Endpoint] = {}  # by the port's name
+        self._endpoints: dict[str, Endpoint] = {}  # by host interface name
         self._supported = True
 
     def rebuild(self, endpoints: Iterable[Endpoint]) -> None:
-        """Replace the table by one that guards exactly these, without a moment in between."""
+        """Atomically replace the table with one that covers exactly these endpoints."""
         self._endpoints = {endpoint.host_interface: endpoint for endpoint in endpoints}
         try:
             self._nft.apply(f"table bridge {self._name}\n")
@@ -152,7 +154,7 @@ class AntiSpoofing:
             self._endpoints |= new
 
     def remove(self, endpoints: Iterable[Endpoint]) -> None:
-        """Idempotent."""
+        """Remove the endpoints from the table. Idempotent."""
         gone = [self._endpoints.pop(e.host_interface) for e in endpoints if e.host_interface in self._endpoints]
         if gone and self._supported:
             self._send(nf.delete_element(nf.BRIDGE, self._name, e.set, e.packed) for e in _endpoint_elements(gone))
@@ -164,7 +166,7 @@ class AntiSpoofing:
             raise NftError(f"the table bridge {self._name} cannot be changed: {error.strerror}") from None
 
     def desired_table(self) -> NftTable | None:
-        """What the kernel should have; None where it cannot."""
+        """Return the desired table, or None if the kernel does not support it."""
         return NftTable(self._name, self._full_script(), family="bridge") if self._supported else None
 
     async def repair(self) -> None:
@@ -174,6 +176,6 @@ class AntiSpoofing:
         return table_script(self._name) + element_commands(self._name, self._endpoints.values())
 
     def close(self) -> None:
-        """Leave the table as it is: containers go on without the daemon."""
+        """Close the sockets. The table stays in place for the running containers."""
         self._socket.close()
         self._nft.close()

@@ -1,16 +1,16 @@
-"""The host's nftables table: isolation of networks, masquerading, published ports. Texts for nft, and when to apply them.
+"""Maintains the host's nftables table for network isolation, masquerading and published container ports.
 
-Everything is in one table of family inet in the daemon's namespace. Networks and ports are elements of sets and maps, so
-one rule per kind of traffic serves any number of them. What our table accepts another table may still drop: a FORWARD
-policy that somebody else set cannot be overridden from here. Services of the cluster are in a table of their own
-(services/balance.py).
+All rules are in one inet table in the daemon's namespace. Networks and ports are elements of sets and maps, so the number of
+rules is constant. Another table can still drop what this one accepts: a FORWARD policy set by another tool cannot be overridden
+here. Cluster services use a separate table (worker/network/services/balance.py).
 
-Containers cannot reach the data paths of the cluster's nodes, by which they could speak on networks that they are not on, nor
-an internal network's container any address of the host but the gateway. What a container may send at all antispoofing.py judges before.
+Containers cannot reach the VXLAN ports of cluster nodes, which would let them inject traffic into networks they are not attached
+to. A container on an internal network can reach no host address except its gateway. Source addresses are checked earlier, by
+worker/network/firewall/antispoofing.py.
 
-Traffic towards a bridge passes only when it belongs to a known connection or was sent there by a published port; so
-containers of different networks, and hosts that route to a container's address, reach published ports alone. Containers
-of one network with `enable_icc=false` are kept apart by bridge port isolation (sandbox/plumbing.py).
+Traffic is forwarded to a bridge only if it belongs to an established connection or arrived through a published port. Containers
+on other networks, and hosts that route to a container's address, can therefore reach only published ports. With
+`enable_icc=false`, bridge port isolation separates the containers of one network (worker/network/sandbox/plumbing.py).
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from worker.network.model.live import BridgeRules
 
 
 class PortForward(msgspec.Struct, frozen=True):
-    """One published port towards one address. `host_ip` "": any address of the container address's IP version."""
+    """Forwards one host port to a container address. An empty `host_ip` matches every host address of that IP version."""
 
     protocol: str
     host_ip: str
@@ -35,7 +35,7 @@ class PortForward(msgspec.Struct, frozen=True):
 
 
 def table_script(name: str) -> str:
-    """The table with its chains and empty sets, replacing what may be there under that name."""
+    """Return the script that creates the table with empty sets, replacing any existing table of that name."""
     return f"""table inet {name}
 delete table inet {name}
 table inet {name} {{
@@ -115,7 +115,7 @@ table inet {name} {{
 
 
 def network_elements(name: str, rules: BridgeRules, verb: str = "add") -> str:
-    """Commands that add (or delete) one network's elements."""
+    """Return the commands that add or delete one network's set elements."""
     interface = f'"{rules.interface}"'
     lines = [_element_command(verb, name, "bridges", [interface])]
     if rules.internal:
@@ -129,7 +129,7 @@ def network_elements(name: str, rules: BridgeRules, verb: str = "add") -> str:
 
 
 def port_elements(name: str, ports: Iterable[PortForward], verb: str = "add") -> str:
-    """Commands that publish (or withdraw) ports."""
+    """Return the commands that add or delete port forwards."""
     maps: dict[str, list[str]] = {}
     for port in ports:
         key = f"{port.protocol} . {port.host_port}"
@@ -141,7 +141,7 @@ def port_elements(name: str, ports: Iterable[PortForward], verb: str = "add") ->
 
 
 def host_elements(name: str, hosts: Iterable[tuple[str, int]], verb: str = "add") -> str:
-    """Commands that shield (or no longer shield) data paths."""
+    """Return the commands that add or delete the data path endpoints that containers must not reach."""
     by_version: dict[int, list[str]] = {}
     for address, port in sorted(hosts):
         by_version.setdefault(6 if ":" in address else 4, []).append(f"{address} . {port}")
@@ -161,7 +161,7 @@ def _element_command(verb: str, name: str, kind: str, elements: Sequence[str]) -
 
 
 class Firewall:
-    """The live table. Each call is one transaction of well under a millisecond."""
+    """Applies changes to the host's table. Each call is one transaction and takes well under a millisecond."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -170,7 +170,7 @@ class Firewall:
         self._listening_ports: frozenset[int] = frozenset()
 
     def full_script(self, networks: Iterable[BridgeRules], ports: Iterable[PortForward]) -> str:
-        """The text of the table with exactly these networks and ports."""
+        """Return the script for the complete table with these networks and ports."""
         elements = "".join(network_elements(self._name, rules) for rules in networks)
         elements += host_elements(self._name, self._data_paths) + _element_command(
             "add", self._name, "served", _port_strings(self._listening_ports)
@@ -179,7 +179,7 @@ class Firewall:
         return table_script(self._name) + elements + port_elements(self._name, ports)
 
     def rebuild(self, networks: Iterable[BridgeRules], ports: Iterable[PortForward]) -> None:
-        """Replace the table by exactly these networks and ports, without a moment in between."""
+        """Atomically replace the table with one that has exactly these networks and ports."""
         self._nft.apply(self.full_script(networks, ports))
 
     def add_network(self, rules: BridgeRules) -> None:
@@ -189,7 +189,7 @@ class Firewall:
         self._nft.apply(network_elements(self._name, rules, "delete"))
 
     def set_data_paths(self, hosts: frozenset[tuple[str, int]]) -> None:
-        """The (address, UDP port) of all data paths of the cluster."""
+        """Block container access to `hosts`, the (address, UDP port) of every node's data path."""
         gone, new = self._data_paths - hosts, hosts - self._data_paths
         if script := host_elements(self._name, gone, "delete") + host_elements(self._name, new):
             script += f"flush set inet {self._name} tunnel_ports\n"
@@ -198,7 +198,7 @@ class Firewall:
             self._data_paths = hosts
 
     def set_listening_ports(self, ports: Collection[int]) -> None:
-        """The TCP ports at which this node itself answers for services, which is nothing for internal networks."""
+        """Set the TCP ports on which this node listens for services. Internal networks are blocked from them."""
         gone, new = self._listening_ports.difference(ports), set(ports) - self._listening_ports
         script = _element_command("delete", self._name, "served", _port_strings(gone))
         if script := script + _element_command("add", self._name, "served", _port_strings(new)):
@@ -211,5 +211,5 @@ class Firewall:
             self._nft.apply(script)
 
     def close(self) -> None:
-        """Leave the table as it is: containers go on without the daemon."""
+        """Close the nft context. The table stays in place for the running containers."""
         self._nft.close()

@@ -1,6 +1,7 @@
-"""Datagrams to [::1], which the kernel lets nowhere but to this host itself: they go on to 127.0.0.1, and answers come back.
+"""Relays UDP datagrams from [::1] to 127.0.0.1 and back, because the kernel cannot forward IPv6 loopback traffic to a container.
 
-A TCP client is refused there and tries 127.0.0.1 by itself. Who sends datagrams to `localhost` takes the first address and is told nothing.
+A TCP client is refused on [::1] and falls back to 127.0.0.1. A UDP client that sends to `localhost` uses the first address and
+never falls back.
 """
 
 from __future__ import annotations
@@ -10,20 +11,21 @@ import socket
 from contextlib import suppress
 from typing import Any
 
-MAX_CLIENTS = (
-    50  # clients of a port that have a socket at 127.0.0.1: the one that was silent for longest gives its own up
-)
-BATCH_SIZE = 50  # datagrams until others get their turn
+MAX_CLIENTS = 50  # per port; the least recently active client is evicted
+BATCH_SIZE = 50  # datagrams handled before yielding to the event loop
 MAX_DATAGRAM_SIZE = 65535  # bytes
 
 
 class UdpLoopbackRelay:
-    """For the UDP port that `holder` holds at all addresses. What comes to others than ::1 is left to it: nobody reads that."""
+    """Relays the UDP port that `holder` reserves on all addresses.
+
+    Datagrams for other addresses reach `holder`, which never reads them.
+    """
 
     def __init__(self, holder: socket.socket, port: int) -> None:
         self._loop = asyncio.get_running_loop()
         self._port = port
-        self._upstreams: dict[Any, socket.socket] = {}  # by client; who spoke last is the last one
+        self._upstreams: dict[Any, socket.socket] = {}  # by client, most recently active last
         self._socket = _bind_ipv6_loopback(holder, port)
         self._loop.add_reader(self._socket, self._relay_requests)
 
@@ -37,7 +39,7 @@ class UdpLoopbackRelay:
         with suppress(BlockingIOError):
             for _ in range(BATCH_SIZE):
                 data, client = self._socket.recvfrom(MAX_DATAGRAM_SIZE)
-                with suppress(OSError):  # lost, as datagrams may be
+                with suppress(OSError):  # UDP tolerates a lost datagram
                     self._upstream_socket(client).send(data)
 
     def _upstream_socket(self, client: Any) -> socket.socket:
@@ -54,13 +56,13 @@ class UdpLoopbackRelay:
         return way
 
     def _relay_responses(self, way: socket.socket, client: Any) -> None:
-        with suppress(OSError):  # there is no more, or nobody listens at the port
+        with suppress(OSError):  # no more data, or the port has no listener
             for _ in range(BATCH_SIZE):
                 self._socket.sendto(way.recv(MAX_DATAGRAM_SIZE), client)
 
 
 def _bind_ipv6_loopback(holder: socket.socket, port: int) -> socket.socket:
-    """A socket at ::1 alone. Only while it is bound may two have the port."""
+    """Bind a socket to [::1] on the port that `holder` reserves. SO_REUSEADDR is enabled only for the duration of the bind."""
     made = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
     try:
         _set_reuse_address(1, holder, made)

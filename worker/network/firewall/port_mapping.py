@@ -1,4 +1,4 @@
-"""Publishing a container's ports: holding them on the host (ports.py) and forwarding them (firewall.py)."""
+"""Publishes container ports by reserving them on the host and forwarding them in the firewall."""
 
 from __future__ import annotations
 
@@ -17,11 +17,15 @@ from worker.network.firewall.ports import WILDCARD_ADDRESSES, HostPorts, check_m
 from worker.network.kernel import conntrack
 from worker.network.kernel.namespaces import NamespaceThreads
 
-ForwardTargets = Mapping[int, str]  # IP version → the container's address that ports lead to
+ForwardTargets = Mapping[int, str]  # IP version → container address to forward to
 
 
 class PortPublisher:
-    """`take` before a sandbox is recorded, `show` once it stands; `hide` and `give` on the way back."""
+    """Publishes container ports.
+
+    Call `reserve` before a sandbox is recorded and `retarget` once it is ready. To unpublish, `retarget` to no targets, then
+    `release`.
+    """
 
     def __init__(self, firewall: Firewall, ports: HostPorts, threads: NamespaceThreads) -> None:
         self._firewall = firewall
@@ -30,7 +34,7 @@ class PortPublisher:
         self._active_forwards: set[PortForward] = set()
 
     def reserve(self, wanted: Iterable[PortMapping], host_binding: str) -> tuple[PortMapping, ...]:
-        """Hold the host's ports, all or none; `host_binding` is the address for mappings that name none."""
+        """Reserve all of the host ports or none. `host_binding` is the default host address."""
         wanted = tuple(wanted)
         taken: dict[int, PortMapping] = {}
         try:
@@ -48,7 +52,7 @@ class PortPublisher:
         return tuple(taken[number] for number in range(len(wanted)))
 
     def restore_reservations(self, ports: Iterable[PortMapping]) -> None:
-        """Hold what a sandbox from before a restart has."""
+        """Reserve the ports of an existing sandbox after a daemon restart."""
         for port in ports:
             self._ports.restore_reservation(port.protocol, _bind_addresses(port), port.host_port)
 
@@ -57,19 +61,19 @@ class PortPublisher:
             self._ports.release(port.protocol, _bind_addresses(port), port.host_port)
 
     def active_forwards(self) -> list[PortForward]:
-        """What the firewall has of all ports."""
+        """Return all active port forwards."""
         return sorted(self._active_forwards, key=repr)
 
     def restore_forwards(self, shown: Iterable[PortForward]) -> None:
-        """These are what the firewall should have."""
+        """Set the port forwards that the firewall should have, without applying them."""
         self._active_forwards = set(shown)
 
     async def flush_misrouted_flows(self) -> None:
-        """The firewall has again all that it should have: what began meanwhile must not go on to the host itself."""
+        """Delete UDP flows that started while the firewall rules were missing. They would keep going to the host itself."""
         await self._flush_udp_flows((), self._active_forwards)
 
     async def retarget(self, ports: Sequence[PortMapping], before: ForwardTargets, after: ForwardTargets) -> None:
-        """Let the ports lead to `after` instead of `before`; an empty mapping is nowhere. Idempotent."""
+        """Forward the ports to `after` instead of `before`. An empty mapping means no forwarding. Idempotent."""
         old = set(build_forwards(ports, before)) & self._active_forwards
         new = set(build_forwards(ports, after))
         self._firewall.update_forwards(old - new, new - old)
@@ -77,7 +81,7 @@ class PortPublisher:
         await self._flush_udp_flows(old - new, new - old)
 
     async def _flush_udp_flows(self, withdrawn: Iterable[PortForward], published: Iterable[PortForward]) -> None:
-        """Clients that send datagrams all the time must come to who has the port now, and to nobody who gets an address next."""
+        """Delete outdated UDP flows, so that a continuous sender reaches the port's current target and not the old address."""
         gone = {port.address for port in withdrawn if port.protocol == "udp"}
         led: dict[tuple[str, int], set[str]] = defaultdict(set)
         for port in published:
@@ -88,12 +92,12 @@ class PortPublisher:
 
 
 def _candidate_count(mapping: PortMapping) -> int:
-    """How many ports would do: one that has a choice must not take another's only one."""
+    """Return how many host ports would satisfy the mapping. Mappings with fewer options are reserved first."""
     return max(1, mapping.last_host_port - mapping.host_port + 1) if mapping.host_port else 1 << 16
 
 
 def build_forwards(ports: Iterable[PortMapping], targets: ForwardTargets) -> list[PortForward]:
-    """What the firewall forwards: each mapping to the target of its address's IP version, or of both."""
+    """Return one forward per mapping and IP version that has a target. A mapping without a host address covers both versions."""
     return [
         PortForward(
             port.protocol,
@@ -110,7 +114,7 @@ def build_forwards(ports: Iterable[PortMapping], targets: ForwardTargets) -> lis
 
 
 def build_port_bindings(ports: Iterable[PortMapping], targets: ForwardTargets) -> dict[str, list[PortBinding] | None]:
-    """NetworkSettings.Ports: only what really leads somewhere."""
+    """Build NetworkSettings.Ports, listing only the bindings that have a target."""
     found: dict[str, list[PortBinding] | None] = {}
     for port in ports:
         shown = found.setdefault(f"{port.container_port}/{port.protocol}", []) or []
@@ -124,7 +128,7 @@ def build_port_bindings(ports: Iterable[PortMapping], targets: ForwardTargets) -
 
 
 def _normalize_host_ip(text: str) -> str:
-    """An address in canonical spelling, "" for any."""
+    """Return the address in canonical form, or "" for any address. Raises InvalidArgument."""
     try:
         return str(ip_address(text)) if text else ""
     except ValueError:
@@ -140,5 +144,5 @@ def _bind_addresses(port: PortMapping) -> list[str]:
 
 
 def _blank_if_wildcard(host_ip: str) -> str:
-    """ "" for the wildcard addresses, which the firewall knows as any."""
+    """Return "" for a wildcard address, which is how the firewall denotes any address."""
     return "" if not host_ip or ip_address(host_ip) in (IPv4Address(0), ip_address("::")) else host_ip

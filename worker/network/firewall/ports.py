@@ -1,7 +1,7 @@
-"""Host ports: which are free, who holds them. The forwarding itself is the firewall's work.
+"""Reserves host ports. The firewall does the forwarding.
 
-A port in use is held by a bound socket that does not listen: so other programs cannot take it, and their listening
-sockets make us fail, as users expect of a published port. The sockets end with the daemon; the forwarding does not.
+A port is reserved by a bound socket that does not listen. Other processes then cannot bind it, and publishing fails if one
+already listens on it, as users expect. The sockets close when the daemon exits, but forwarding continues.
 """
 
 from __future__ import annotations
@@ -23,12 +23,15 @@ _SOCKET_TYPES = {
 WILDCARD_ADDRESSES = {4: "0.0.0.0", 6: "::"}
 _USED_BY_SHOAL_HINT = " to another container or service: `shoal ps` and `shoal service ls` show which"
 _USED_BY_OTHER_HINT = " to another program of this machine: `ss -lntup` shows which"
-_EPHEMERAL_ATTEMPTS = 20  # for an ephemeral port that is free at all of its addresses
+_EPHEMERAL_ATTEMPTS = 20  # attempts to find a port that is free on all addresses
 
 
 class HostPorts:
-    """The ports that this daemon publishes, each with the socket that holds it. `user` says whose a port of a protocol is: "container web",
-    or "" where that is not known. `yielded`: whether what the daemon itself listens for gave way."""
+    """Tracks the ports that this daemon publishes and the sockets that reserve them.
+
+    `user` describes a port's owner, such as "container web", or returns "" if unknown. `yielded` makes the daemon's own listener
+    give up a port and returns whether it did.
+    """
 
     def __init__(self, user: Callable[[str, int], str], yielded: Callable[[str, int], bool]) -> None:
         self._describe_owner = user
@@ -38,9 +41,10 @@ class HostPorts:
         self._blocked: set[tuple[str, int]] = set()
 
     def reserve(self, protocol: str, addresses: Iterable[str], port: int, last: int = 0) -> int:
-        """Hold `port` (0: a free one; with `last` the first free one up to it) at all addresses, all or none; return it.
+        """Reserve a port on all of the addresses or on none, and return it.
 
-        Raises InvalidArgument (an address that is not this host's), ShoalError with Docker's text where it is taken.
+        Port 0 selects an ephemeral port, and `last` selects the first free port in a range. Raises InvalidArgument if an address
+        is not local, and ShoalError with Docker's message if the port is in use.
         """
         wanted = list(addresses)
         refusal = None
@@ -80,12 +84,12 @@ class HostPorts:
             port = holder.getsockname()[1]
         self._reservations[protocol, address, port] = holder
         if holder and (protocol, address) == ("udp", WILDCARD_ADDRESSES[6]):
-            with suppress(OSError):  # the loopback has no IPv6
+            with suppress(OSError):  # IPv6 is disabled on the loopback interface
                 self._loopbacks[port] = UdpLoopbackRelay(holder, port)
         return port
 
     def try_reserve(self, protocol: str, addresses: Iterable[str], port: int) -> bool:
-        """Hold the port where it is free; say whether it is held now."""
+        """Reserve the port if it is free, and return whether that succeeded."""
         try:
             self._reserve_all(protocol, [*addresses], port)
         except ShoalError:
@@ -93,7 +97,7 @@ class HostPorts:
         return True
 
     def is_used_externally(self, protocol: str, port: int) -> bool:
-        """Whether a program that is not Shoal's has the port, at whatever address of this host."""
+        """Return whether a process other than Shoal has bound the port on any address."""
         if any((held, number) == (protocol, port) for held, _, number in self._reservations):
             return False
         for address in WILDCARD_ADDRESSES.values():
@@ -102,17 +106,17 @@ class HostPorts:
             except _PortInUse:
                 return True
             except ShoalError:
-                continue  # the host has no such addresses
+                continue  # the host does not support this IP version
             if holder:
                 holder.close()
         return False
 
     def set_blocked(self, ports: Iterable[tuple[str, int]]) -> None:
-        """These (protocol, port) are nobody's who asks from now on, though others of this host have them still."""
+        """Refuse new reservations of these (protocol, port) pairs, even after their current owners release them."""
         self._blocked = set(ports)
 
     def restore_reservation(self, protocol: str, addresses: Iterable[str], port: int) -> None:
-        """After a restart: hold what containers already have, where the host still lets us."""
+        """Reserve an existing container's port after a restart. If binding fails, the port is still recorded as in use."""
         for address in addresses:
             try:
                 self._reserve_one(protocol, address, port)
@@ -137,7 +141,7 @@ class HostPorts:
         self._reservations.clear()
 
     def _is_reserved(self, protocol: str, address: str, port: int) -> bool:
-        """The kernel judges by sockets; this also knows ports that could not be held by one."""
+        """Return whether the port is reserved, including reservations without a socket, which the kernel cannot detect."""
         wildcard = "::" if ":" in address else "0.0.0.0"
         if address == wildcard:
             return any(p == protocol and n == port and (":" in a) == (":" in address) for p, a, n in self._reservations)
@@ -145,14 +149,14 @@ class HostPorts:
 
 
 def _candidate_ports(port: int, last: int) -> Iterable[int]:
-    """What to try, in this order; 0 lets the kernel choose."""
+    """Return the ports to try, in order. Port 0 lets the kernel choose."""
     if last > port:
         return range(port, last + 1)
     return [port] if port else [0] * _EPHEMERAL_ATTEMPTS
 
 
 def check_mapping(mapping: PortMapping) -> None:
-    """Raises InvalidArgument, Unsupported."""
+    """Validate the protocol and port numbers. Raises InvalidArgument or Unsupported."""
     if mapping.protocol not in _SOCKET_TYPES:
         raise Unsupported(f"protocol {mapping.protocol!r} cannot be published: tcp, udp and sctp can")
     fits = 0 <= mapping.host_port < 65536 and 0 <= mapping.last_host_port < 65536
@@ -161,7 +165,7 @@ def check_mapping(mapping: PortMapping) -> None:
 
 
 def _bind(protocol: str, address: str, port: int) -> socket.socket | None:
-    """A bound socket, or None where the kernel has no such protocol for programs (it may still forward it)."""
+    """Return a bound socket, or None if the kernel has no sockets for the protocol. It may still forward that protocol."""
     kind, number = _SOCKET_TYPES[protocol]
     try:
         holder = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, kind, number)
@@ -178,7 +182,7 @@ def _bind(protocol: str, address: str, port: int) -> socket.socket | None:
 
 
 def _bind_ignoring_time_wait(holder: socket.socket, address: str, port: int) -> None:
-    """Closed connections that wait out their time block a plain bind, but no new server: neither should they block us."""
+    """Bind the socket, retrying with SO_REUSEADDR so that connections in TIME_WAIT do not block the port."""
     try:
         holder.bind((address, port))
     except OSError as error:
@@ -197,7 +201,7 @@ def _translate_bind_error(error: OSError, address: str, port: int) -> ShoalError
 
 
 class _PortInUse(ShoalError):
-    """Docker answers 500 here, and clients match on its text."""
+    """Signals that a port is in use. Docker returns status 500 for this, and clients match on the message."""
 
 
 def _port_in_use_error(address: str, port: int | str, holder: str = "") -> _PortInUse:

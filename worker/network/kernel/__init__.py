@@ -1,1 +1,1 @@
-"""The kernel by netlink, nft and namespaces: no networks of ours are known here."""
+"""Wraps the kernel's networking interfaces: netlink, nftables, conntrack and namespaces. It does not depend on Shoal's network model."""

@@ -1,7 +1,7 @@
-"""Forgetting tracked flows that lead where they no longer should: a client's datagrams, and its tries to connect, would go on there.
+"""Deletes conntrack flows with an outdated NAT target. All calls block and must run in a pool thread.
 
-The kernel asks the rules about the first packet of a flow alone. A TCP connection that was answered ends with its backend, and a new one is
-balanced anew. Blocking: for pool threads.
+The kernel evaluates NAT rules only for the first packet of a flow, so UDP datagrams and TCP connection attempts keep going to the
+old target. Established TCP connections need no cleanup: they close with their backend, and new ones are balanced again.
 """
 
 from __future__ import annotations
@@ -24,29 +24,28 @@ from worker.network.kernel.netlink import (
     u32,
 )
 
-_GET, _DELETE = 0x101, 0x102  # IPCTNL_MSG_CT_GET and _DELETE of subsystem 1
+_GET, _DELETE = 0x101, 0x102  # IPCTNL_MSG_CT_GET and _DELETE in subsystem 1
 _TUPLE_ORIG, _TUPLE_REPLY, _STATUS = 1, 2, 3
 _SEEN_REPLY = 2  # IPS_SEEN_REPLY
 _TUPLE_IP, _TUPLE_PROTO = 1, 2
-_PROTO_NUM, _PROTO_DST_PORT = 1, 3  # of a protocol
-_SOURCE_ATTRIBUTE = {socket.AF_INET: 1, socket.AF_INET6: 3}  # the destination is the next one
+_PROTO_NUM, _PROTO_DST_PORT = 1, 3  # attributes of CTA_TUPLE_PROTO
+_SOURCE_ATTRIBUTE = {socket.AF_INET: 1, socket.AF_INET6: 3}  # the destination attribute is this plus 1
 _HEADER = struct.Struct(">BBH")
-_FILTER = 25  # CTA_FILTER, of Linux 5.8: older ones show all flows
-_BY_SOURCE, _BY_PROTOCOL, _BY_DST_PORT = 1, 8, 32  # its flags
-_MAX_FILTERED_DUMPS = 10  # questions; the kernel goes through its whole table for each
-Flow = Mapping[int, bytes]  # attributes by kind
-DumpFilter = tuple[int, bytes]  # an address family, and attributes that say which of its flows
-PortTargets = Mapping[
-    tuple[str, int], Collection[str]
-]  # (own address or "" for all, UDP port) → addresses that it leads to
+_FILTER = 25  # CTA_FILTER; kernels before 5.8 ignore it and dump all flows
+_BY_SOURCE, _BY_PROTOCOL, _BY_DST_PORT = 1, 8, 32  # CTA_FILTER flags
+_MAX_FILTERED_DUMPS = 10  # each dump scans the kernel's whole table
+Flow = Mapping[int, bytes]  # attributes by type
+DumpFilter = tuple[int, bytes]  # address family and filter attributes
+PortTargets = Mapping[tuple[str, int], Collection[str]]  # (host address or "" for any, UDP port) → targets
 _UNFILTERED: Sequence[DumpFilter] = ((socket.AF_UNSPEC, b""),)
 _COUNT_PATH = Path("/proc/sys/net/netfilter/nf_conntrack_count")
 
 
 def delete_flows(backends: Collection[str], ports: PortTargets | None = None) -> None:
-    """Delete what the calling thread's namespace leads to `backends`: UDP flows, and connections that have no answer yet.
+    """Delete the UDP flows and unanswered connections that the calling thread's namespace routes to `backends`.
 
-    Delete also the UDP flows to `ports` that lead elsewhere, as to this host itself: they began before the ports led to where they do now.
+    Also delete UDP flows to `ports` that have any other target, such as the host itself. They predate the current forwarding
+    rules.
     """
     if not (backends or ports):
         return
@@ -60,12 +59,12 @@ def delete_flows(backends: Collection[str], ports: PortTargets | None = None) ->
             or strays.matches(family, flow)
         ]
         for family, original in found:
-            with suppress(FileNotFoundError):  # it ended by itself
+            with suppress(FileNotFoundError):  # the flow has already expired
                 sock.send(Message(_DELETE, _HEADER.pack(family, 0, 0) + nested(_TUPLE_ORIG, original)))
 
 
 class _MisroutedFlows:
-    """Flows to ports of the calling thread's namespace that lead elsewhere than those do."""
+    """Matches UDP flows to published ports whose target is not one of the port's current backends."""
 
     def __init__(self, ports: PortTargets) -> None:
         self._ports = {
@@ -95,12 +94,12 @@ class _MisroutedFlows:
 
 
 def count_flows() -> int:
-    """Connections that the calling thread's namespace tracks."""
+    """Return the number of tracked flows in the calling thread's namespace."""
     return int(_COUNT_PATH.read_text())
 
 
 def udp_dnat_targets() -> set[IPv4Address | IPv6Address]:
-    """Addresses to which the calling thread's namespace leads UDP flows that were sent to another one."""
+    """Return the DNAT targets of all UDP flows in the calling thread's namespace."""
     found = set()
     with NetlinkSocket(NETLINK_NETFILTER) as sock:
         for family, flow in _dump_flows(sock):
@@ -111,8 +110,11 @@ def udp_dnat_targets() -> set[IPv4Address | IPv6Address]:
 
 
 def _dump_flows(sock: NetlinkSocket, questions: Iterable[DumpFilter] = _UNFILTERED) -> Iterator[tuple[int, Flow]]:
-    """Each with its address family, perhaps more than once. The kernel looks for them through the table of all namespaces, for many ms;
-    to read one takes longer by far than to have the kernel pass over it."""
+    """Yield (address family, flow) for each match. A flow that matches several filters is repeated.
+
+    Each dump scans the table shared by all namespaces, which takes many milliseconds. Filtering in the kernel is still far
+    cheaper than parsing every flow.
+    """
     if not count_flows():
         return
     for family, which in questions:
@@ -128,18 +130,18 @@ def _reply_source_filter(address: bytes) -> DumpFilter:
 
 
 def _tuple_filter(direction: int, like: bytes, by: int) -> bytes:
-    """Flows that are in this direction as `like` says, as far as the parts `by` go."""
+    """Build a filter for flows whose tuple in `direction` matches `like` in the fields that the flags `by` select."""
     parts = (u32(one, by if one == direction else 0) for one in (_TUPLE_ORIG, _TUPLE_REPLY))
     return nested(direction, like) + nested(_FILTER, *parts)
 
 
 def _reply_source(family: int, flow: Flow) -> bytes | None:
-    """The address from where a flow is answered."""
+    """Return the source address of the flow's reply direction."""
     return _tuple_address(flow, family, _TUPLE_REPLY, 0)
 
 
 def _tuple_address(flow: Flow, family: int, direction: int, end: int) -> bytes | None:
-    """`end`: 0 the source, 1 the destination."""
+    """Return an address of the tuple in `direction`: the source if `end` is 0, or the destination if it is 1."""
     ends = parse_attributes(parse_attributes(flow.get(direction, b"")).get(_TUPLE_IP, b""))
     return ends.get(_SOURCE_ATTRIBUTE.get(socket.AddressFamily(family), 0) + end)
 

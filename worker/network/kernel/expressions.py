@@ -1,8 +1,10 @@
-"""nf_tables rules by hand, expression by expression, for what nft's language is no good for: it has no words for some rules, and those
-that move raw packet bytes into marks it compiles in one byte order or another, by its version. And sets' elements, for who changes them
-often: nft reads all tables, chains and sets from the kernel before each change.
+"""Builds nf_tables netlink messages directly, for cases that libnftables handles poorly.
 
-Pure, but for `read`. Names and numbers are those of linux/netfilter/nf_tables.h. Every expression works with one register.
+The nft language cannot express some rules, and the byte order of rules that copy packet bytes into marks depends on the nft
+version. Frequent set updates are also faster here, because nft reads every table, chain and set from the kernel before each
+change.
+
+Only `read_ruleset` performs I/O. Constants are from linux/netfilter/nf_tables.h. All expressions use the same register.
 """
 
 from __future__ import annotations
@@ -22,10 +24,10 @@ from worker.network.kernel.netlink import (
 )
 
 INET, NETDEV, BRIDGE = 1, 5, 7
-SUBSYSTEM = 10  # of nf_tables, in a batch
-MARK, INPUT_NAME = 3, 6  # keys of `meta`
-CT_DIRECTION, CT_MARK, CT_ZONE = 1, 3, 17  # keys of `ct`
-ORIGINAL = b"\0"  # a direction
+SUBSYSTEM = 10  # NFNL_SUBSYS_NFTABLES
+MARK, INPUT_NAME = 3, 6  # `meta` keys
+CT_DIRECTION, CT_MARK, CT_ZONE = 1, 3, 17  # `ct` keys
+ORIGINAL = b"\0"  # the original conntrack direction
 
 _GET_CHAIN, _NEW_RULE, _GET_RULE = (SUBSYSTEM << 8 | number for number in (4, 6, 7))
 _NEW_ELEMENT, _DELETE_ELEMENT = (SUBSYSTEM << 8 | number for number in (12, 14))
@@ -39,7 +41,7 @@ _RULE_ATTRIBUTES = (2, 4)  # chain, expressions
 
 
 def append_rule(family: int, table: str, chain: str, *expressions: bytes) -> Message:
-    """For `Socket.send_batch`: one more rule at the chain's end."""
+    """Build a message for `NetlinkSocket.send_batch` that appends a rule to a chain."""
     body = (
         struct.pack(">BBH", family, 0, 0)
         + string_attribute(1, table)
@@ -50,7 +52,10 @@ def append_rule(family: int, table: str, chain: str, *expressions: bytes) -> Mes
 
 
 def new_element(family: int, table: str, name: str, key: Sequence[bytes], value: bytes = b"") -> Message:
-    """For `Socket.send_batch`: one more in the set, or with a value in the map, of this name. `key`: the parts of a concatenation."""
+    """Build a message for `NetlinkSocket.send_batch` that adds an element to a set, or to a map if `value` is given.
+
+    `key` holds the parts of a concatenated key.
+    """
     data = (nested(2, attribute(1, value)),) if value else ()
     return Message(_NEW_ELEMENT, _element_body(family, table, name, key, *data), CREATE)
 
@@ -60,7 +65,7 @@ def delete_element(family: int, table: str, name: str, key: Sequence[bytes]) -> 
 
 
 def _element_body(family: int, table: str, name: str, key: Sequence[bytes], *more: bytes) -> bytes:
-    joined = b"".join(part + bytes(-len(part) % 4) for part in key)  # each begins a register
+    joined = b"".join(part + bytes(-len(part) % 4) for part in key)  # align each part to a register
     element = nested(1, nested(1, attribute(1, joined)), *more)
     return (
         struct.pack(">BBH", family, 0, 0) + string_attribute(1, table) + string_attribute(2, name) + nested(3, element)
@@ -76,7 +81,7 @@ def load_ct(key: int) -> bytes:
 
 
 def load_link_layer(offset: int, length: int) -> bytes:
-    """Bytes of the frame's header, in the order in which they are there."""
+    """Load bytes from the link-layer header, without changing their order."""
     return _expression("payload", _be32_attribute(1, _REGISTER), *_payload_location(offset, length))
 
 
@@ -89,7 +94,7 @@ def match_not_equal(value: bytes) -> bytes:
 
 
 def store_ct(key: int, *, original: bool = False) -> bytes:
-    """`original`: for that direction alone, where the key (a zone) knows directions."""
+    """Store the register in a conntrack key. `original` limits a directional key, such as the zone, to the original direction."""
     direction = (attribute(3, ORIGINAL),) if original else ()
     return _expression("ct", _be32_attribute(2, key), *direction, _be32_attribute(4, _REGISTER))
 
@@ -99,13 +104,15 @@ def store_link_layer(offset: int, length: int) -> bytes:
 
 
 def pack_interface_name(name: str) -> bytes:
-    """An interface's name as a register holds it."""
+    """Encode an interface name as it is stored in a register."""
     return name.encode().ljust(_NAME_SIZE, b"\0")
 
 
 def read_ruleset(family: int, table: str) -> Iterator[tuple[bytes, ...]]:
-    """The chains and rules that the calling thread's namespace has in a table, as the kernel gives them back: what does not depend
-    on when they were made, and nothing of how nft shows them."""
+    """Yield the raw attributes of a table's chains and rules in the calling thread's namespace.
+
+    Handles are omitted, so the result depends neither on creation time nor on nft's output format.
+    """
     header = struct.pack(">BBH", family, 0, 0)
     with NetlinkSocket(NETLINK_NETFILTER) as sock:
         for kind, parts in ((_GET_CHAIN, _CHAIN_ATTRIBUTES), (_GET_RULE, _RULE_ATTRIBUTES)):

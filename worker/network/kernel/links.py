@@ -1,4 +1,4 @@
-"""Interfaces of the host: bridges with their addresses, removal, settings in /proc/sys. Blocking: for pool threads."""
+"""Manages host interfaces, bridges and their sysctls. All calls block and must run in a pool thread."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ from worker.network.kernel.rtnl import Interface
 _RA_DEFAULT_ROUTE_FLAGS = 0x10000 | 0x40000  # RTF_DEFAULT, RTF_ADDRCONF
 
 
-# What the daemon's namespace needs before it can forward for containers. Bridged packets are none of the firewall's business; those
-# files are missing where br_netfilter is.
+# Sysctls that the daemon's namespace needs to forward container traffic. Bridged packets must bypass the IP firewall. The bridge
+# sysctls exist only if br_netfilter is loaded.
 FORWARDING_SYSCTLS = {"net/ipv4/ip_forward": "1"} | {
     f"net/bridge/bridge-nf-call-{kind}": "0" for kind in ("iptables", "ip6tables", "arptables")
 }
 
 
 def host_namespace() -> Path:
-    """The daemon's own namespace. By its number, because whoever reads this path is another process."""
+    """Return the path of the daemon's network namespace. It uses the PID instead of /proc/self, because another process opens it."""
     return Path(f"/proc/{os.getpid()}/ns/net")
 
 
 def enable_forwarding(*, ipv6: bool) -> None:
-    """Idempotent."""
+    """Enable IP forwarding on the host. Idempotent."""
     for name, value in FORWARDING_SYSCTLS.items():
         with suppress(FileNotFoundError):
             set_sysctl(name, value)
@@ -41,8 +41,10 @@ def enable_forwarding(*, ipv6: bool) -> None:
 
 
 def _keep_advertised_routes() -> None:
-    """A kernel that forwards heeds no router advertisements, and forgets the default route that it has from one, unless the interface is
-    told to: where the kernel itself looks after that route, it goes on."""
+    """Set accept_ra=2 on interfaces whose default route the kernel learned from a router advertisement.
+
+    Otherwise, enabling forwarding makes the kernel ignore router advertisements and drop that route.
+    """
     for line in Path("/proc/net/ipv6_route").read_text().splitlines():
         *_, flags, interface = line.split()
         if int(flags, 16) & _RA_DEFAULT_ROUTE_FLAGS == _RA_DEFAULT_ROUTE_FLAGS:
@@ -52,8 +54,11 @@ def _keep_advertised_routes() -> None:
 
 
 class BridgeSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """A bridge as it should be. `alias` says whose it is. `fresh`: no interface of that name may exist. `exact`: it has no
-    other addresses, and this MAC address, also where it exists already."""
+    """Specifies a bridge. `alias` identifies its owner.
+
+    `fresh` requires that no interface with the name exists. `exact` also enforces the MAC address on an existing bridge and
+    removes any other addresses.
+    """
 
     name: str
     mac: str
@@ -65,7 +70,7 @@ class BridgeSpec(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def ensure_bridge(wanted: BridgeSpec) -> int:
-    """Make the bridge with its addresses, or repair the one that is there; return its index. Raises Conflict."""
+    """Create or repair the bridge and its addresses, and return its index. Raises Conflict."""
     ipv6 = any(address.version == 6 for address in wanted.addresses)
     enable_forwarding(ipv6=ipv6)
     with NetlinkSocket() as sock:
@@ -81,7 +86,7 @@ def ensure_bridge(wanted: BridgeSpec) -> int:
         assert found
         _set_bridge_sysctls(wanted.name, ipv6=ipv6)
         addresses = (rtnl.new_address(found.index, address) for address in wanted.addresses)
-        # Without a link-local address the kernel cannot ask for the neighbours of packets that it forwards.
+        # Keep the link-local address: the kernel needs it for neighbor discovery when forwarding packets.
         sock.send(rtnl.set_up(found.index), *addresses)
         if found.alias != wanted.alias:
             sock.send(rtnl.set_alias(found.index, wanted.alias))
@@ -91,7 +96,7 @@ def ensure_bridge(wanted: BridgeSpec) -> int:
 
 
 def _enforce_addresses(sock: NetlinkSocket, found: rtnl.Link, wanted: BridgeSpec) -> None:
-    """Containers that know the bridge by another MAC address hear of it."""
+    """Remove extra addresses and set the MAC address. A gratuitous ARP notifies containers of a changed MAC address."""
     others = [
         a for index, a in rtnl.list_prefixed_addresses(sock) if index == found.index and a not in wanted.addresses
     ]
@@ -103,7 +108,7 @@ def _enforce_addresses(sock: NetlinkSocket, found: rtnl.Link, wanted: BridgeSpec
 
 def _set_bridge_sysctls(interface: str, *, ipv6: bool) -> None:
     set_sysctl(f"net/ipv4/conf/{interface}/route_localnet", "1")
-    # Loose: an answer may leave a container by another of its networks than the question came in by.
+    # Use loose mode, because a container may reply through a different network than the request arrived on.
     set_sysctl(f"net/ipv4/conf/{interface}/rp_filter", "2")
     with suppress(FileNotFoundError):
         set_sysctl(f"net/ipv6/conf/{interface}/disable_ipv6", "0" if ipv6 else "1")
@@ -111,7 +116,7 @@ def _set_bridge_sysctls(interface: str, *, ipv6: bool) -> None:
 
 
 def get_index_and_mtu(name: str) -> tuple[int, int]:
-    """(index, MTU) of an interface of the host. Raises InvalidArgument where there is none."""
+    """Return the index and MTU of a host interface. Raises InvalidArgument if it does not exist."""
     with NetlinkSocket() as sock:
         found = rtnl.get_link(sock, name)
     if found is None:
@@ -122,7 +127,7 @@ def get_index_and_mtu(name: str) -> tuple[int, int]:
 
 
 def remove_link(name: str) -> None:
-    """Idempotent."""
+    """Delete the interface if it exists."""
     with NetlinkSocket() as sock:
         try:
             sock.send(rtnl.delete_link(name))
@@ -132,7 +137,7 @@ def remove_link(name: str) -> None:
 
 
 def underlay_mtu(local: str) -> int:
-    """The MTU of the interface with this address, 0 where there is none."""
+    """Return the MTU of the interface that has this address, or 0 if there is none."""
     address = ip_address(local)
     with NetlinkSocket() as sock:
         indices = [index for index, own in rtnl.list_addresses(sock) if own == address]
@@ -142,7 +147,7 @@ def underlay_mtu(local: str) -> int:
 
 
 def set_sysctl(name: str, value: str) -> None:
-    """Writes only what differs: /proc/sys may be read-only where everything is right already."""
+    """Set a sysctl only if its value differs, because /proc/sys may be read-only on a host that is already configured."""
     path = Path("/proc/sys") / name
     if path.read_text().strip() != value:
         path.write_text(value)

@@ -1,8 +1,8 @@
-"""File numbers that select() can take. libnftables waits for the kernel by select(), which ends the process for a number of 1,024 and more.
+"""Reserves low file descriptors for libnftables, which uses select() and aborts the process on a descriptor of 1,024 or higher.
 
-So some low numbers are kept from the start. Whoever opens a context gives one back to the kernel first, which hands out the lowest free
-number, and takes it again when the context is closed. Another thread that opens a file in between gets that number, maybe for good.
-Therefore the steps follow each other at once, and keep the interpreter's lock.
+The pool reserves descriptors at startup. Just before a context is opened, it closes one, so that the kernel assigns that number
+(the lowest free one) to the new socket. It reserves the number again when the context is closed. Another thread that opens a file
+in between would take the number, possibly permanently, so these steps run back to back and hold the GIL.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from worker.network.kernel.netlink import NETFILTER_OPEN_LOCK, NETLINK_NETFILTER
 
 T = TypeVar("T")
 FD_SETSIZE = 1024  # FD_SETSIZE
-RESERVED_FD_COUNT = 128  # more than there are threads that open contexts, and some to lose
-_libc = ctypes.PyDLL(None)  # its calls keep the interpreter's lock
+RESERVED_FD_COUNT = 128  # exceeds the number of threads that open contexts, with a margin for losses
+_libc = ctypes.PyDLL(None)  # PyDLL calls hold the GIL
 
 
 class LowFdPool:
-    """Any thread may call it."""
+    """Holds a reserve of descriptors below FD_SETSIZE. Thread-safe."""
 
     def __init__(self, count: int = RESERVED_FD_COUNT) -> None:
         self._count = count
@@ -33,8 +33,11 @@ class LowFdPool:
         self._refill()
 
     def open(self, make: Callable[[], T], free: Callable[[T], object]) -> tuple[T, int]:
-        """What `make` returns, which opens one socket of netfilter, and its low number. Raises OSError where none is left."""
-        with NETFILTER_OPEN_LOCK:  # so a socket of netfilter with that number is the new one
+        """Call `make`, which must open one netfilter socket, and return its result and the socket's low descriptor.
+
+        Raises OSError if no low descriptor is left.
+        """
+        with NETFILTER_OPEN_LOCK:  # ensures that a netfilter socket with this descriptor is the new one
             while True:
                 number = self._free_low_fd()
                 made = make()
@@ -43,7 +46,10 @@ class LowFdPool:
                 free(made)
 
     def release(self, number: int, free: Callable[[], object]) -> None:
-        """`free` closes the socket with this number. The kernel's wait for the socket's end comes when the number is kept again."""
+        """Close the socket by calling `free`, and reserve its descriptor again.
+
+        A duplicate keeps the socket open until then, which defers the kernel's slow teardown.
+        """
         with NETFILTER_OPEN_LOCK:
             last = _libc.fcntl(number, fcntl.F_DUPFD_CLOEXEC, FD_SETSIZE)
             free()
@@ -57,12 +63,12 @@ class LowFdPool:
         os.close(self._null)
 
     def _refill(self) -> None:
-        """Keep as many as there should be, as far as there are free ones."""
+        """Top up the reserve from the free low descriptors."""
         while len(self._reserved) < self._count and (number := self._reserve_lowest()) is not None:
             self._reserved.append(number)
 
     def _free_low_fd(self) -> int:
-        """The number that the next file gets."""
+        """Free a low descriptor and return its number, which the next opened file will get."""
         if (number := self._reserve_lowest()) is None:
             if not self._reserved:
                 raise OSError(errno.EMFILE, f"no file number below {FD_SETSIZE} is free")
@@ -71,7 +77,7 @@ class LowFdPool:
         return number
 
     def _reserve_lowest(self) -> int | None:
-        """Take the lowest free number, if that is a low one."""
+        """Reserve and return the lowest free descriptor, or None if it is not below the limit."""
         number: int = _libc.fcntl(self._null, fcntl.F_DUPFD_CLOEXEC, 0)
         if number >= FD_SETSIZE:
             _libc.close(number)

@@ -1,7 +1,7 @@
-"""Network namespaces: pinning them by a bind mount, and running code inside one.
+"""Creates network namespaces, pins them with bind mounts and runs code inside them.
 
-A namespace belongs to a thread, so all of this happens in pool threads, which always come home; the main thread never
-leaves home, because its /proc entry is what child processes and host-mode containers take for the host's namespace.
+A network namespace is a per-thread attribute, so this work runs in pool threads, which always switch back afterward. The main
+thread never switches, because child processes and host-mode containers use its /proc entry as the host's namespace.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class NamespaceThreads:
-    """Threads that may enter namespaces."""
+    """Runs blocking calls in threads that are allowed to switch namespaces."""
 
     def __init__(self) -> None:
         self._pool = ThreadPoolExecutor(_POOL_SIZE, thread_name_prefix="netns")
@@ -36,10 +36,10 @@ class NamespaceThreads:
     async def run(
         self, function: Callable[[], T], undo: Callable[[T], None] = lambda _: None, *, in_line: bool = False
     ) -> T:
-        """Run it and wait for its end, even when the caller is cancelled: then `undo` gets the result that nobody will.
+        """Run `function` in a thread. If the caller is canceled, still wait for it to finish and pass its result to `undo`.
 
-        `in_line`: one after another, for work of many short system calls that waits for nothing but the kernel's one lock for links.
-        Side by side, threads would hand each other the interpreter's lock at every call, which costs more than the calls.
+        `in_line` runs it on a single serial thread. Use this for many short system calls that wait only for the kernel's RTNL
+        lock: parallel threads would hand over the GIL on every call, which costs more than the calls themselves.
         """
         future = asyncio.get_running_loop().run_in_executor(self._serial_pool if in_line else self._pool, function)
         try:
@@ -56,9 +56,9 @@ class NamespaceThreads:
 
 
 def create(path: Path, inside: Callable[[], T], users: str = "") -> T:
-    """Make a namespace, pin it at `path` (which must not exist), return what `inside` returns in it. Pool threads only.
+    """Create a namespace, pin it at `path`, and return the result of calling `inside` in it. Call only from a pool thread.
 
-    It belongs to the user namespace `users`, where one is given.
+    `path` must not exist. If `users` is given, that user namespace owns the new namespace.
     """
     path.touch(mode=0o444, exist_ok=False)
     if users:
@@ -74,7 +74,7 @@ def create(path: Path, inside: Callable[[], T], users: str = "") -> T:
 
 
 def run_in(path: Path, function: Callable[[], T]) -> T:
-    """Run `function` inside the namespace pinned at `path`. Pool threads only."""
+    """Run `function` inside the namespace pinned at `path`. Call only from a pool thread."""
 
     def enter() -> T:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -88,7 +88,7 @@ def run_in(path: Path, function: Callable[[], T]) -> T:
 
 
 def run_in_new(function: Callable[[], T]) -> T:
-    """Run `function` inside a namespace that ends with it. Pool threads only."""
+    """Run `function` inside a temporary namespace. Call only from a pool thread."""
 
     def enter() -> T:
         _check_errno(_libc.unshare(_NEWNET))
@@ -98,14 +98,14 @@ def run_in_new(function: Callable[[], T]) -> T:
 
 
 def remove(path: Path) -> None:
-    """Unpin; the kernel ends the namespace with its last process and socket. Idempotent."""
+    """Unpin the namespace. The kernel destroys it once no process or socket uses it. Idempotent."""
     while _libc.umount2(os.fsencode(path), _MNT_DETACH) == 0:
         pass
     path.unlink(missing_ok=True)
 
 
 def is_pinned(path: Path) -> bool:
-    """True where a namespace (and not just the file that was to carry it) is at `path`."""
+    """Return whether a namespace is mounted at `path`, as opposed to just the empty mount point."""
     try:
         return os.stat(path).st_dev != os.stat(path.parent).st_dev
     except OSError:
@@ -118,7 +118,7 @@ def _run_and_switch_back(function: Callable[[], T]) -> T:
         return function()
     finally:
         if _libc.setns(home, _NEWNET):
-            os._exit(70)  # a pool thread lost in a container's namespace must never serve anyone
+            os._exit(70)  # a thread stuck in a container's namespace must never be reused
         os.close(home)
 
 

@@ -1,7 +1,8 @@
-"""Netlink by hand: encoding of messages and attributes, and a blocking socket that sends them in batches.
+"""Encodes netlink messages and attributes, and provides a blocking socket that sends them in batches.
 
-A socket belongs to the network namespace in which its thread was when it was opened, whatever the thread does later.
-Owns the framing only; what the messages mean is in rtnl.py (links, addresses, routes), conntrack.py and wireguard/generic.py.
+A socket stays in the network namespace in which it was opened, even if its thread switches later. This module handles only
+framing. The message types are in worker/network/kernel/rtnl.py, worker/network/kernel/conntrack.py and
+worker/network/wireguard/generic.py.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from types import TracebackType
 
 NETLINK_ROUTE = 0
 NETLINK_NETFILTER = 12
-NETFILTER_OPEN_LOCK = threading.Lock()  # of whoever opens a socket of netfilter: low_numbers.py says why
+NETFILTER_OPEN_LOCK = threading.Lock()  # see worker/network/kernel/low_numbers.py
 
 REQUEST, ACK, DUMP = 0x1, 0x4, 0x300
 EXCL, CREATE, REPLACE = 0x200, 0x400, 0x100
@@ -30,11 +31,11 @@ _NESTED = 0x8000
 _TYPE_MASK = 0x3FFF
 _SOL_NETLINK, _CAP_ACK = 270, 10
 _RECEIVE_SIZE = 1 << 18
-_MAX_MESSAGES_PER_WRITE = 200  # messages: the answers to more of them do not fit into a socket of the usual size
+_MAX_MESSAGES_PER_WRITE = 200  # more acks would overflow a default-size socket buffer
 
 
 def attribute(kind: int, data: bytes) -> bytes:
-    """One attribute, padded to four bytes."""
+    """Encode one attribute, padded to a multiple of four bytes."""
     length = 4 + len(data)
     return _ATTRIBUTE.pack(length, kind) + data + b"\0" * (-length % 4)
 
@@ -56,12 +57,12 @@ def u8(kind: int, value: int) -> bytes:
 
 
 def parse_attributes(data: bytes) -> dict[int, bytes]:
-    """Decode a run of attributes; of repeated ones the last wins."""
+    """Decode attributes into a dict by type. If a type repeats, the last value wins."""
     return dict(iter_attributes(data))
 
 
 def iter_attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
-    """The same one by one: lists repeat their kind."""
+    """Yield (type, value) for each attribute. Use this for lists, which repeat a type."""
     offset = 0
     while offset + 4 <= len(data):
         length, kind = _ATTRIBUTE.unpack_from(data, offset)
@@ -72,7 +73,7 @@ def iter_attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 class Message:
-    """A request: its type, flags beside REQUEST and ACK, and body."""
+    """Holds a request's type, body and any flags in addition to REQUEST and ACK."""
 
     __slots__ = ("body", "flags", "kind")
 
@@ -85,7 +86,7 @@ class Message:
 
 
 class NetlinkSocket:
-    """A netlink socket of the calling thread's namespace. Blocking, for one thread at a time; closes with its `with`."""
+    """Wraps a blocking netlink socket in the calling thread's namespace. It is a context manager and is not thread-safe."""
 
     def __init__(self, protocol: int = NETLINK_ROUTE) -> None:
         with NETFILTER_OPEN_LOCK if protocol == NETLINK_NETFILTER else nullcontext():
@@ -107,13 +108,13 @@ class NetlinkSocket:
         self._socket.close()
 
     def send(self, *messages: Message) -> None:
-        """Send all in one go and wait for every answer; raise OSError with the first error. Later messages are still done."""
+        """Send the messages in one write and wait for all acks. Raises OSError for the first failure; later messages are still applied."""
         first = next(filter(None, self._exchange(messages)), 0)
         if first:
             raise OSError(first, os.strerror(first))
 
     def _exchange(self, messages: Sequence[Message]) -> list[int]:
-        """Send all in one go; the error number of each, 0 where it is done."""
+        """Send the messages in one write and return the errno of each, with 0 for success."""
         self._socket.send(b"".join(m.pack(number, REQUEST | ACK) for number, m in enumerate(messages)))
         answers: list[int] = []
         while len(answers) < len(messages):
@@ -121,8 +122,10 @@ class NetlinkSocket:
         return answers
 
     def send_many(self, messages: Sequence[Message], ignore: Collection[int] = ()) -> None:
-        """Send any number, in as few goes as the kernel's buffers for the answers allow; raise OSError with the first error that
-        is not in `ignore`. All are done."""
+        """Send any number of messages, in chunks whose acks fit in the socket buffer.
+
+        All messages are attempted. Raises OSError for the first errno that is not in `ignore`.
+        """
         first = 0
         for start in range(0, len(messages), _MAX_MESSAGES_PER_WRITE):
             for number in self._exchange(messages[start : start + _MAX_MESSAGES_PER_WRITE]):
@@ -132,7 +135,7 @@ class NetlinkSocket:
             raise OSError(first, os.strerror(first))
 
     def send_batch(self, subsystem: int, *messages: Message) -> None:
-        """Send to nf_tables, where all are done or none. Raises OSError."""
+        """Send the messages to nf_tables as one atomic transaction. Raises OSError."""
         edge = struct.pack(">BBH", 0, 0, subsystem)
         begin, end = (Message(kind, edge).pack(0, REQUEST) for kind in (_BATCH_BEGIN, _BATCH_END))
         packed = [message.pack(number, REQUEST) for number, message in enumerate(messages, 1)]
@@ -141,7 +144,10 @@ class NetlinkSocket:
             raise OSError(errors[0], os.strerror(errors[0]))
 
     def _read_batch_errors(self) -> Iterator[int]:
-        """Error numbers. The kernel is done with a batch when it is sent, and has answered what failed, each by itself."""
+        """Yield the errno of each failed message in a batch.
+
+        The kernel processes a batch synchronously, so all errors are already queued.
+        """
         while True:
             try:
                 answers = self._receive(socket.MSG_DONTWAIT)
@@ -149,11 +155,11 @@ class NetlinkSocket:
             except BlockingIOError:
                 return
             except OSError as error:
-                if error.errno != errno.ENOBUFS:  # more than the socket holds: those that it has are read all the same
+                if error.errno != errno.ENOBUFS:  # after an overflow, still read the errors that fit
                     raise
 
     def dump(self, message: Message) -> Iterator[bytes]:
-        """All answers' payloads of a dump request."""
+        """Send a dump request and yield the payload of each response."""
         self._socket.send(message.pack(0, REQUEST | DUMP))
         while True:
             for kind, payload in self._receive():
@@ -165,7 +171,7 @@ class NetlinkSocket:
                 yield payload
 
     def get(self, message: Message) -> bytes:
-        """The one answer's payload of a get request. Raises OSError (ENODEV for a link that does not exist)."""
+        """Send a get request and return the response payload. Raises OSError (ENODEV if a link does not exist)."""
         self._socket.send(message.pack(0, REQUEST))
         for kind, payload in self._receive():
             if kind == _ERROR:

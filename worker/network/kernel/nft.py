@@ -1,6 +1,6 @@
-"""nftables through libnftables: texts in nft's own language, each applied as one transaction.
+"""Applies nft scripts through libnftables, each as one transaction.
 
-A context belongs to the namespace in which it was opened. The library keeps global state: one lock for the process.
+A context belongs to the namespace in which it was opened. The library has global state, so a process-wide lock serializes calls.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ _lock = threading.Lock()
 
 
 class NftError(ShoalError):
-    """The kernel or the library refused a text; the message is nft's own."""
+    """Signals that the kernel or libnftables rejected a script. The message comes from nft."""
 
 
 class NftContext:
-    """One context: 0.6 ms to open, 0.2 ms for a small change. Any thread may call it."""
+    """Wraps one libnftables context. Opening takes 0.6 ms and a small change takes 0.2 ms. Thread-safe."""
 
     def __init__(self) -> None:
         self._library, locked = _load_library(ctypes.CDLL), _load_library(ctypes.PyDLL)
@@ -33,7 +33,7 @@ class NftContext:
             self._library.nft_ctx_buffer_error(self._context)
 
     def apply(self, script: str) -> str:
-        """Do all of `script` or nothing of it; return its output. Raises NftError."""
+        """Apply `script` atomically and return its output. Raises NftError."""
         with _lock:
             failed = self._library.nft_run_cmd_from_buffer(self._context, script.encode())
             output = self._library.nft_ctx_get_output_buffer(self._context)
@@ -44,20 +44,22 @@ class NftContext:
         return str(output.decode(errors="replace"))
 
     def _drop_cache(self) -> None:
-        """The library keeps what it has read of the kernel, half a megabyte for each table, which the next change outdates. It has
-        no call to let go of that, but does so after an error."""
+        """Free the library's ruleset cache, which takes half a megabyte per table and is outdated by the next change.
+
+        There is no API for this, but the library drops the cache after an error, so run an invalid command.
+        """
         self._library.nft_run_cmd_from_buffer(self._context, b"?")
-        self._library.nft_ctx_get_error_buffer(self._context)  # which empties it
+        self._library.nft_ctx_get_error_buffer(self._context)  # reading clears the buffer
 
     def close(self) -> None:
-        """Waits up to 20 ms for the kernel where something was deleted. Without the lock: freeing shares no state."""
+        """Free the context, which can block for up to 20 ms after a deletion. Freeing touches no shared state and needs no lock."""
         if self._context:
             _low_fd_pool().release(self._fd, partial(self._free, self._context))
             self._context = None
 
 
 def apply_script(script: str) -> str:
-    """Apply `script` in the calling thread's namespace."""
+    """Apply `script` in the calling thread's namespace, using a temporary context."""
     nft = NftContext()
     try:
         return nft.apply(script)
@@ -66,7 +68,7 @@ def apply_script(script: str) -> str:
 
 
 def reserve_low_fds() -> None:
-    """To be called before a process opens many files."""
+    """Reserve low file descriptors for libnftables. Call this before the process opens many files."""
     _low_fd_pool()
 
 
@@ -77,7 +79,7 @@ def _low_fd_pool() -> LowFdPool:
 
 @cache
 def _load_library(kind: type[ctypes.CDLL]) -> ctypes.CDLL:
-    """Calls of a PyDLL keep the interpreter's lock, as low_numbers.py wants it."""
+    """Load libnftables. Calls through a PyDLL hold the GIL, which worker/network/kernel/low_numbers.py requires."""
     library = kind(_LIBRARY)
     library.nft_ctx_new.restype = c_void_p
     library.nft_ctx_new.argtypes = [c_uint32]

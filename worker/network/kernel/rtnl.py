@@ -1,6 +1,7 @@
-"""The rtnetlink messages that the network needs: links, addresses, routes, and reading them back.
+"""Builds and parses the rtnetlink messages for links, addresses and routes.
 
-Pure: functions return messages for netlink.Socket, or decode its answers. Constants are those of <linux/rtnetlink.h>.
+Functions either return a message for a `NetlinkSocket` or use the socket that they are given. Constants are from
+<linux/rtnetlink.h>.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ _IFINFO = struct.Struct("=BxHiII")
 _UP = 1
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER, _IFLA_LINKINFO, _IFLA_IFALIAS = 1, 3, 4, 10, 18, 20
 _IFLA_LINK, _IFLA_NUM_TX_QUEUES, _IFLA_NUM_RX_QUEUES = 5, 31, 32
-# A veth uses one anyway. Unless it is told so, the kernel makes one for each processor, and then waits until the others are gone again.
+# A veth uses only one queue. By default the kernel allocates one per CPU and then blocks while it removes the extra ones.
 _ONE_QUEUE = u32(_IFLA_NUM_TX_QUEUES, 1) + u32(_IFLA_NUM_RX_QUEUES, 1)
 _IFLA_NET_NS_FD, _IFLA_STATS64, _IFLA_AF_SPEC, _IFLA_PROTINFO = 28, 23, 26, 12
 _NO_LINK_LOCAL = nested(_IFLA_AF_SPEC, nested(socket.AF_INET6, u8(8, 1)))  # IFLA_INET6_ADDR_GEN_MODE: none
@@ -57,7 +58,7 @@ Subnet = IPv4Network | IPv6Network
 
 
 class Link(msgspec.Struct, frozen=True):
-    """A network device as it is. `master` is the index of its bridge, 0 for none; `alias` says who made it."""
+    """Describes an existing network device. `master` is its bridge's index, or 0 for none. `alias` identifies its creator."""
 
     index: int
     name: str
@@ -86,7 +87,7 @@ def new_bridge(name: str, mac: str, mtu: int) -> Message:
 
 
 def new_veth(host_name: str, master: int, mtu: int, *, peer_name: str, peer_mac: str, peer_namespace: int) -> Message:
-    """A pair: one end on the bridge `master` of the socket's namespace, the other in the namespace of a descriptor."""
+    """Create a veth pair with one end on the bridge `master` and the other in the namespace with descriptor `peer_namespace`."""
     peer = (
         _ifinfo()
         + string_attribute(_IFLA_IFNAME, peer_name)
@@ -106,7 +107,7 @@ def new_veth(host_name: str, master: int, mtu: int, *, peer_name: str, peer_mac:
 
 
 def new_macvlan(name: str, parent: int, mode: int, mtu: int, *, mac: str, namespace: int) -> Message:
-    """An interface with a MAC address of its own on the network of the device `parent`, in the namespace of a descriptor."""
+    """Create a macvlan interface on the device `parent`, in the namespace with descriptor `namespace`."""
     body = (
         _ifinfo()
         + string_attribute(_IFLA_IFNAME, name)
@@ -128,15 +129,17 @@ def new_link(name: str, kind: str) -> Message:
 
 
 def new_vxlan(name: str, mtu: int, *, vni: int, port: int, local: Address | None = None, link: int = 0) -> Message:
-    """A VXLAN device that learns nothing and answers for its neighbours itself. With `link` it sends through that device alone, over
-    IPv6, and ends with it; its own address is then the one that the route there prefers. Without `local` and `link`, it uses IPv4, and
-    the route to each peer selects the source address."""
+    """Create a VXLAN device with learning disabled and ARP/NDP proxying enabled.
+
+    With `link`, it sends only through that device, over IPv6, from the route's preferred source address, and is deleted along
+    with that device. With neither `local` nor `link`, it uses IPv4, and the route to each peer selects the source address.
+    """
     data = u32(1, vni)
     if local:
         data += attribute(4 if local.version == 4 else 17, local.packed)
     elif link:
         data += attribute(16, bytes(16)) + u32(3, link)
-    data += u8(7, 0) + u8(11, 1) + attribute(15, port.to_bytes(2, "big"))  # no learning, proxy
+    data += u8(7, 0) + u8(11, 1) + attribute(15, port.to_bytes(2, "big"))  # learning off, proxy on
     body = _ifinfo() + string_attribute(_IFLA_IFNAME, name) + u32(_IFLA_MTU, mtu)
     return Message(
         _NEWLINK, body + nested(_IFLA_LINKINFO, string_attribute(1, "vxlan"), nested(2, data)), CREATE | EXCL
@@ -144,7 +147,7 @@ def new_vxlan(name: str, mtu: int, *, vni: int, port: int, local: Address | None
 
 
 def disable_learning_and_flooding(index: int) -> Message:
-    """Let a bridge port learn no addresses, and get what it is known to lead to, and broadcasts, only."""
+    """Disable MAC learning and unicast flooding on a bridge port, so that it gets only broadcasts and traffic for its static entries."""
     body = _ifinfo(index, family=_AF_BRIDGE) + nested(_IFLA_PROTINFO, u8(8, 0), u8(9, 0))
     return Message(_SETLINK, body)
 
@@ -158,7 +161,7 @@ def set_mtu(index: int, mtu: int) -> Message:
 
 
 def set_alias(index: int, alias: str) -> Message:
-    """What `ip link` shows beside the link: the kernel takes 255 bytes."""
+    """Set the alias that `ip link` shows, truncated to the kernel's limit of 255 bytes."""
     return Message(_SETLINK, _ifinfo(index) + attribute(_IFLA_IFALIAS, alias.encode()[:255]))
 
 
@@ -167,7 +170,7 @@ def set_up(index: int) -> Message:
 
 
 def set_up_port(name: str, master: int = 0) -> Message:
-    """Bring a bridge port up (of the bridge `master`, which it then joins)."""
+    """Bring a port up and, if `master` is given, attach it to that bridge."""
     body = _ifinfo(flags=_UP, change=_UP) + string_attribute(_IFLA_IFNAME, name)
     return Message(_SETLINK, body + (u32(_IFLA_MASTER, master) if master else b""))
 
@@ -177,7 +180,7 @@ def set_down(name: str) -> Message:
 
 
 def isolate_port(index: int) -> Message:
-    """Let a bridge port talk with the bridge itself only, not with other isolated ports."""
+    """Isolate a bridge port, so that it cannot exchange traffic with other isolated ports."""
     body = _ifinfo(index, family=_AF_BRIDGE) + nested(_IFLA_PROTINFO, u8(_BRPORT_ISOLATED, 1))
     return Message(_SETLINK, body)
 
@@ -187,7 +190,10 @@ def delete_link(name: str) -> Message:
 
 
 def new_address(index: int, address: Interface) -> Message:
-    """Idempotent. IPv6 addresses skip duplicate detection: the allocator made them unique, and a start must not wait for it."""
+    """Add an address.
+
+    Idempotent. IPv6 duplicate address detection is skipped: addresses are unique, and it would delay container starts.
+    """
     family = socket.AF_INET if address.version == 4 else socket.AF_INET6
     flags = _NODAD if address.version == 6 else 0
     body = struct.pack("=BBBBi", family, address.network.prefixlen, flags, 0, index)
@@ -204,14 +210,14 @@ def delete_address(index: int, address: Interface) -> Message:
 
 
 def replace_default_route(gateway: Address, index: int) -> Message:
-    """Replace the default route of the gateway's family."""
+    """Replace the default route for the gateway's address family."""
     family = socket.AF_INET if gateway.version == 4 else socket.AF_INET6
     body = struct.pack("=BBBBBBBBI", family, 0, 0, 0, _MAIN_TABLE, 3, 0, 1, 0)
     return Message(_NEWROUTE, body + attribute(5, gateway.packed) + u32(4, index), CREATE | REPLACE)
 
 
 def replace_route(subnet: IPv6Network, index: int, source: Address, metric: int) -> Message:
-    """Replace the route of this metric: to the subnet through a device without neighbours, from `source`."""
+    """Replace the route to `subnet` with this metric. It uses a device without a gateway, and `source` as the preferred source."""
     body = struct.pack("=BBBBBBBBI", socket.AF_INET6, subnet.prefixlen, 0, 0, _MAIN_TABLE, 3, 0, 1, 0)
     body += attribute(1, subnet.network_address.packed) + u32(4, index) + attribute(7, source.packed)
     return Message(_NEWROUTE, body + u32(6, metric), CREATE | REPLACE)
@@ -257,7 +263,7 @@ def _parse_link(payload: bytes) -> Link:
 
 
 def get_vxlan(sock: NetlinkSocket, name: str) -> tuple[int, int, int, str, int] | None:
-    """(index, number, port, local address, link) of a VXLAN device; None where there is no link of that name."""
+    """Return a VXLAN device's (index, VNI, port, local address, link), or None if no link has that name."""
     payload = _get_link_payload(sock, name)
     if payload is None:
         return None
@@ -270,7 +276,7 @@ def get_vxlan(sock: NetlinkSocket, name: str) -> tuple[int, int, int, str, int] 
 
 
 def peer_counters(sock: NetlinkSocket, name: str) -> dict[str, int] | None:
-    """The counters of a pair's other end, in the words of Docker's stats: what this end sends, the other receives."""
+    """Return the counters of the veth's peer, named as in Docker's stats, by swapping this end's rx and tx."""
     payload = _get_link_payload(sock, name)
     if payload is None:
         return None
@@ -289,7 +295,7 @@ def is_local_address(sock: NetlinkSocket, address: IPv4Address) -> bool:
 
 
 def routed_subnets(sock: NetlinkSocket) -> Iterator[Subnet]:
-    """Destinations of the namespace's unicast routes, both families, without default routes."""
+    """Yield the destinations of the IPv4 and IPv6 unicast routes, excluding default routes."""
     for payload in sock.dump(Message(_GETROUTE, struct.pack("=BBBBBBBBI", 0, 0, 0, 0, 0, 0, 0, 0, 0))):
         length, table, kind = payload[1], payload[4], payload[7]
         destination = parse_attributes(payload[12:]).get(1)
@@ -300,12 +306,11 @@ def routed_subnets(sock: NetlinkSocket) -> Iterator[Subnet]:
 
 
 def list_links(sock: NetlinkSocket) -> Iterator[Link]:
-    """All links of the namespace."""
     return (_parse_link(payload) for payload in sock.dump(Message(_GETLINK, _ifinfo())))
 
 
 def default_routes(sock: NetlinkSocket) -> Iterator[tuple[int, Address]]:
-    """(link's index, gateway) of the default routes of both families."""
+    """Yield (link index, gateway) for the IPv4 and IPv6 default routes."""
     for payload in sock.dump(Message(_GETROUTE, struct.pack("=BBBBBBBBI", 0, 0, 0, 0, 0, 0, 0, 0, 0))):
         found = parse_attributes(payload[12:])
         if not payload[1] and payload[4] == _MAIN_TABLE and 5 in found and 4 in found:
@@ -313,19 +318,19 @@ def default_routes(sock: NetlinkSocket) -> Iterator[tuple[int, Address]]:
 
 
 def link_names(sock: NetlinkSocket) -> dict[int, str]:
-    """The same: index → name."""
+    """Return the name of each link by index."""
     return {link.index: link.name for link in list_links(sock)}
 
 
 def list_addresses(sock: NetlinkSocket) -> Iterator[tuple[int, Address]]:
-    """(link's index, address) of all global addresses of the namespace, both families."""
+    """Yield (link index, address) for every global IPv4 and IPv6 address."""
     return ((index, interface.ip) for index, interface in list_prefixed_addresses(sock))
 
 
 def list_prefixed_addresses(sock: NetlinkSocket) -> Iterator[tuple[int, Interface]]:
-    """The same with their prefix lengths."""
+    """Yield (link index, address with prefix length) for every global IPv4 and IPv6 address."""
     for payload in sock.dump(Message(_GETADDR, struct.pack("=BBBBi", 0, 0, 0, 0, 0))):
         _, length, _, scope, index = struct.unpack_from("=BBBBi", payload)
         found = parse_attributes(payload[8:])
         if scope == 0:
-            yield index, ip_interface((found.get(2) or found[1], length))  # IFA_LOCAL, where there is none IFA_ADDRESS
+            yield index, ip_interface((found.get(2) or found[1], length))  # IFA_LOCAL, or else IFA_ADDRESS

@@ -1,1 +1,1 @@
-"""Networks, endpoints and addresses as data, and their records on disk."""
+"""Models networks, endpoints and IP address allocation, and persists their records on disk."""

@@ -1,4 +1,4 @@
-"""The networks of one node by id and name, local ones and the cluster's."""
+"""Indexes a node's local and cluster networks by ID and name."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class NetworkCatalog:
         return iter(list(self._by_id.values()))
 
     def add(self, network: LiveNetwork) -> None:
-        """Names of local networks are told apart by `check_free`; a cluster's network may share one's name."""
+        """Add the network. `check_name_free` keeps local names unique, but a cluster network may have the same name as a local one."""
         self._by_id[network.id] = network
 
     def remove(self, network: LiveNetwork) -> None:
@@ -27,7 +27,10 @@ class NetworkCatalog:
         return self._by_id.get(id)
 
     def find(self, reference: str) -> LiveNetwork:
-        """By id, name ("default" is the bridge), or the beginning of an id. Raises NotFound, InvalidArgument (ambiguous)."""
+        """Find a network by ID, name or ID prefix. "default" means the default bridge.
+
+        Raises NotFound, or InvalidArgument if ambiguous.
+        """
         name = "bridge" if reference == "default" else reference
         present = {id: network for id, network in self._by_id.items() if not network.removing}
         if found := present.get(name) or _find_by_name(name, present.values()):
@@ -40,7 +43,7 @@ class NetworkCatalog:
         return matches[0]
 
     def check_name_free(self, name: str) -> None:
-        """Raises Conflict where a network has the name."""
+        """Raise Conflict if a network has this name."""
         if _find_by_name(name, self._by_id.values()):
             raise Conflict(f"network with name {name} already exists", ("network", name))
 
@@ -53,5 +56,5 @@ class NetworkCatalog:
 
 
 def _find_by_name(name: str, networks: Iterable[LiveNetwork]) -> LiveNetwork | None:
-    """The local network of that name, else the cluster's."""
+    """Return the network with this name, preferring a local network to a cluster network."""
     return min((n for n in networks if n.name == name), key=lambda network: network.cluster, default=None)

@@ -1,6 +1,6 @@
-"""Address management: choosing subnets for networks and addresses for endpoints. Pure: no I/O, state in memory.
+"""Allocates subnets to networks and addresses to endpoints, without I/O.
 
-What is taken is told by the callers (networks and endpoints on disk, the host's routes); nothing is kept here twice.
+Allocations are kept only in memory. Callers supply what is already in use, from the records on disk and the host's routes.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ OVERLAP_MESSAGE = "invalid pool request: Pool overlaps with other one on this ad
 
 
 class AddressPool:
-    """The addresses of one subnet. Gives the lowest free one, or the one asked for."""
+    """Allocates the addresses of one subnet: either the lowest free address or a requested one."""
 
     def __init__(self, config: IPAMPool) -> None:
-        """`config` is complete and checked by `complete()`."""
+        """Create the pool from a `config` that `resolve_ipam` has validated and completed."""
         self.subnet = ip_network(config.subnet)
         self.gateway = ip_address(config.gateway) if config.gateway else None
         self.range = ip_network(config.ip_range) if config.ip_range else self.subnet
@@ -31,7 +31,7 @@ class AddressPool:
         self._next = int(self.range.network_address)
 
     def allocate(self) -> Interface | None:
-        """The lowest free address of the range, None where there is none."""
+        """Allocate the lowest free address in the range, or return None if the range is exhausted."""
         last = int(self.range.broadcast_address)
         while self._next in self.taken:
             self._next += 1
@@ -40,7 +40,7 @@ class AddressPool:
         return self._mark_allocated(self._next)
 
     def allocate_specific(self, address: Address) -> Interface:
-        """Raises Forbidden where the address is taken. It may lie outside the range, but not outside the subnet."""
+        """Allocate a specific address, which must be in the subnet but may be outside the range. Raises Forbidden if it is in use."""
         if int(address) in self.taken:
             raise Forbidden(f"Address already in use: {address}")
         return self._mark_allocated(int(address))
@@ -57,7 +57,7 @@ class AddressPool:
 
 
 class AddressPools:
-    """All subnets of one network."""
+    """Allocates addresses from all subnets of one network."""
 
     def __init__(self, ipam: IPAM) -> None:
         self._pools = [AddressPool(config) for config in ipam.config]
@@ -69,7 +69,7 @@ class AddressPools:
         return {pool.subnet.version for pool in self._pools}
 
     def allocate(self, version: int, network: str) -> tuple[Interface, Address | None]:
-        """The lowest free address and its subnet's gateway. Raises Unavailable where all are taken."""
+        """Allocate the lowest free address and return it with its gateway. Raises Unavailable if all pools are exhausted."""
         for pool in self._pools:
             if pool.subnet.version == version and (address := pool.allocate()):
                 return address, pool.gateway
@@ -93,7 +93,7 @@ class AddressPools:
 
 
 def _reserved_addresses(subnet: Subnet) -> Iterator[int]:
-    """The network's own address and IPv4's broadcast address; /31 and /32 (/127, /128) have neither (RFC 3021)."""
+    """Yield the network address and the IPv4 broadcast address. A /31, /32, /127 or /128 has neither (RFC 3021)."""
     if subnet.prefixlen < subnet.max_prefixlen - 1:
         yield int(subnet.network_address)
         if subnet.version == 4:
@@ -108,10 +108,10 @@ def resolve_ipam(
     taken: Iterable[Subnet],
     routed: Iterable[Subnet],
 ) -> IPAM:
-    """What the user asked for, checked, with a subnet per IP version and a gateway each.
+    """Validate the requested IPAM config and complete it, so that each IP version has a subnet and each subnet has a gateway.
 
-    `pools` are "base:prefix length" texts, `taken` other networks' subnets, `routed` the host's routes, which only
-    automatic choices avoid. Raises InvalidArgument, Forbidden (overlap), Unavailable (pools are used up).
+    `pools` are "base:prefix length" strings. `taken` holds other networks' subnets. `routed` holds the host's routes, which only
+    automatic selection avoids. Raises InvalidArgument, Forbidden (overlap) or Unavailable (pools exhausted).
     """
     wanted = wanted or IPAM()
     if wanted.driver not in ("", "default"):
@@ -140,7 +140,7 @@ def resolve_ipam(
 
 
 def choose_subnet(pools: Sequence[str], version: int, busy: Sequence[Subnet]) -> Subnet:
-    """The first subnet of the pools that overlaps nothing in `busy`."""
+    """Return the first subnet in the pools that overlaps nothing in `busy`."""
     for text in pools:
         base, length = parse_pool(text)
         if base.version != version:
@@ -155,7 +155,7 @@ def choose_subnet(pools: Sequence[str], version: int, busy: Sequence[Subnet]) ->
 
 
 def parse_pool(text: str) -> tuple[Subnet, int]:
-    """ "172.17.0.0/12:16" → (172.16.0.0/12, 16). Raises InvalidArgument."""
+    """Parse a pool: "172.17.0.0/12:16" → (172.16.0.0/12, 16). Raises InvalidArgument."""
     try:
         base_text, _, length_text = text.rpartition(":")
         base, length = ip_network(base_text, strict=False), int(length_text)
@@ -167,7 +167,7 @@ def parse_pool(text: str) -> tuple[Subnet, int]:
 
 
 def _candidate_subnets(text: str, base: Subnet, length: int) -> Iterator[Subnet]:
-    """The subnets of a pool from the address it was written with (172.17.0.0/12 starts at 172.17), at most 4,096."""
+    """Yield up to 4,096 subnets of a pool, starting at the address as written: 172.17.0.0/12 starts at 172.17."""
     first = ip_interface(text.rpartition(":")[0]).ip
     step = 1 << (base.max_prefixlen - length)
     start, end = int(first) // step * step, int(base.broadcast_address)
@@ -181,7 +181,7 @@ def _overlaps(subnet: Subnet, others: Iterable[Subnet]) -> bool:
 
 
 def _normalize_pool(config: IPAMPool) -> IPAMPool:
-    """`config` in canonical spelling with a gateway, the first address where none is given."""
+    """Validate `config` and return it in canonical form. The gateway defaults to the first free address."""
     subnet = _parse_subnet("subnet", config.subnet)
     inside = _parse_subnet("ip-range", config.ip_range) if config.ip_range else None
     if inside and (inside.version != subnet.version or not inside.subnet_of(subnet)):  # type: ignore[arg-type]
@@ -243,11 +243,11 @@ def _check_ip_versions(configs: Iterable[IPAMPool], versions: Collection[int]) -
 
 
 def find_overlap(subnets: Iterable[Subnet], others: Iterable[Subnet]) -> Subnet | None:
-    """The first of `subnets` that overlaps one of `others`."""
+    """Return the first of `subnets` that overlaps any of `others`."""
     known = list(others)
     return next((subnet for subnet in subnets if _overlaps(subnet, known)), None)
 
 
 def derive_mac(address: Address) -> str:
-    """A MAC that follows from the address, so that a moved address keeps its neighbours' entries true."""
+    """Derive a MAC address from the IP address, so that neighbor cache entries stay valid when the address is reassigned."""
     return mac_from_ip(address.packed)

@@ -1,7 +1,4 @@
-"""One network as it lives on this node: its addresses in use, its endpoints, its bridge. No I/O here.
-
-catalog.py holds these by name; sandboxes.py puts containers on them.
-"""
+"""Holds the runtime state of one network on this node: allocated addresses, endpoints and bridge. It performs no I/O."""
 
 from __future__ import annotations
 
@@ -36,7 +33,7 @@ _MODE_BY_DRIVER = {"host": "host", "null": "none", "macvlan": "macvlan"}
 
 
 class BridgeRules(msgspec.Struct, frozen=True):
-    """What the firewall has to know of one network."""
+    """Holds the properties of a network that the firewall needs."""
 
     interface: str
     subnets: tuple[Subnet, ...]
@@ -45,11 +42,14 @@ class BridgeRules(msgspec.Struct, frozen=True):
 
 
 class LiveNetwork:
-    """`endpoints` by container id; `index` is the bridge's, or that of a macvlan network's parent, 0 until it is realised; `lock` guards
-    realising it.
+    """Holds the runtime state of a network.
 
-    `mtu` is that of its interfaces, `own` are the addresses beside the gateways that its bridge has, None while that is not known.
-    `leaving`: it is being removed; its subnets are in use until that is done, but nobody finds it any more.
+    * `endpoints` is keyed by container ID.
+    * `index` is the interface index of the bridge or the macvlan parent, or 0 until the network is set up. `lock` guards setup
+      and teardown.
+    * `mtu` applies to all of the network's interfaces.
+    * `node_addresses` are this node's addresses on the bridge, apart from the gateways, or None while they are unknown.
+    * `removing` hides the network from lookups during removal. Its subnets stay reserved until removal completes.
     """
 
     def __init__(self, model: Network, *, cluster: bool = False) -> None:
@@ -84,12 +84,12 @@ class LiveNetwork:
 
     @property
     def embedded_dns(self) -> bool:
-        """Docker's default bridge has no names, for the sake of old ways; all others have."""
+        """Return whether containers use the embedded resolver. As in Docker, the default bridge does not, for compatibility."""
         return self.mode in ("bridge", "macvlan") and not self.predefined
 
     @property
     def macvlan_mode(self) -> int:
-        """The kernel's number of the mode of a macvlan network, 0 for others."""
+        """Return the kernel's constant for the macvlan mode, or 0 for other drivers."""
         mode = self.model.spec.options.get(MACVLAN_MODE) or "bridge"
         return MACVLAN_MODES[mode] if self.mode == "macvlan" else 0
 
@@ -108,9 +108,9 @@ class LiveNetwork:
         )
 
     def allocate(self, spec: SandboxSpec, settings: EndpointSettings, taken_names: set[str]) -> Endpoint:
-        """Give the container its addresses and an interface name that is not in `taken_names`.
+        """Allocate the container's addresses and an interface name that is not in `taken_names`.
 
-        Raises InvalidArgument, Forbidden (address in use, already connected), Unavailable (no address left).
+        Raises InvalidArgument, Forbidden (address in use, or already connected) or Unavailable (no free address).
         """
         if spec.container_id in self.endpoints:
             raise Forbidden(f"container {spec.name} is already connected to network {self.name}", ("network", self.id))
@@ -139,7 +139,7 @@ class LiveNetwork:
         return endpoint
 
     def add_addressless_endpoint(self, spec: SandboxSpec, settings: EndpointSettings) -> Endpoint:
-        """Host and none: a place in the list of containers, and nothing else."""
+        """Register a container on the host or none network, without an interface or addresses."""
         endpoint = Endpoint(
             network_id=self.id, endpoint_id=hex_id(), interface="", host_interface="", mac="", settings=settings
         )
@@ -147,21 +147,21 @@ class LiveNetwork:
         return endpoint
 
     def rename(self, container_id: str, endpoint: Endpoint, spec: SandboxSpec) -> Endpoint:
-        """The endpoint with the names of the renamed container."""
+        """Update the endpoint's DNS names from `spec` and return the new endpoint."""
         names = container_dns_names(spec, endpoint.settings) if self.embedded_dns else []
         renamed = msgspec.structs.replace(endpoint, dns_names=names)
         self._store_endpoint(spec, renamed)
         return renamed
 
     def restore(self, spec: SandboxSpec, endpoint: Endpoint) -> None:
-        """Mark what a recorded endpoint has as taken."""
+        """Register an endpoint loaded from disk and mark its addresses as allocated."""
         for text in (endpoint.ipv4, endpoint.ipv6):
             if text:
                 self.pools.allocate_specific(parse_interface(text).ip)
         self._store_endpoint(spec, endpoint)
 
     def release(self, container_id: str) -> None:
-        """Idempotent."""
+        """Remove the container's endpoint and release its addresses. Idempotent."""
         endpoint = self.endpoints.pop(container_id, None)
         self.container_names.pop(container_id, None)
         if endpoint:
@@ -188,7 +188,7 @@ class LiveNetwork:
         )
 
     def endpoint_settings(self, endpoint: Endpoint) -> EndpointSettings:
-        """What the container asked for together with what it got, as `docker inspect` shows it."""
+        """Return the requested settings combined with the allocated values, as `docker inspect` shows them."""
         asked = endpoint.settings
         ipv4 = parse_interface(endpoint.ipv4) if endpoint.ipv4 else None
         ipv6 = parse_interface(endpoint.ipv6) if endpoint.ipv6 else None
@@ -222,13 +222,13 @@ class LiveNetwork:
             raise InvalidArgument("network-scoped aliases are only supported for user-defined networks")
 
     def _check_mac(self, mac: str, config: EndpointIPAMConfig | None) -> None:
-        """Frames to one that follows from an IP address on the network are for who has that."""
+        """Reject a MAC address derived from another IP address on the network, because its frames go to that address's owner."""
         owner = ip_from_mac(mac, self.subnets)
         if owner and (config is None or str(owner) not in (config.ipv4_address, config.ipv6_address)):
             raise InvalidArgument(mac_conflict_message(mac, owner, self.name))
 
     def _allocate_addresses(self, config: EndpointIPAMConfig) -> dict[int, tuple[Interface, Address | None]]:
-        """IP version → (address, gateway): fixed ones first, so that a free one never takes a fixed one's place."""
+        """Allocate an (address, gateway) pair per IP version. Static addresses go first, so that a dynamic one cannot displace them."""
         given: dict[int, tuple[Interface, Address | None]] = {}
         try:
             for version, text in ((4, config.ipv4_address), (6, config.ipv6_address)):
@@ -287,6 +287,6 @@ def _next_interface_name(prefix: str, taken: set[str]) -> str:
 
 
 def container_dns_names(spec: SandboxSpec, settings: EndpointSettings) -> list[str]:
-    """The container's names on this network, without repetitions: name, aliases, short id, hostname."""
+    """Return the container's distinct DNS names on a network: its name, aliases, short ID and hostname."""
     names = [spec.name, *(settings.aliases or []), spec.container_id[:12], spec.hostname]
     return list(dict.fromkeys(name for name in names if name))

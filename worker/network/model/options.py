@@ -1,6 +1,7 @@
-"""Reading a network's specification: which driver options there are, what they mean, and what is refused.
+"""Parses and validates network specs and driver options.
 
-Only bridge networks are made here; overlay networks come from the control plane, checked, and their options are not judged.
+Only local networks are validated here. The control plane has already validated overlay networks, so their unknown options are
+ignored.
 """
 
 from __future__ import annotations
@@ -29,16 +30,18 @@ IFNAME = "com.docker.network.endpoint.ifname"
 SYSCTLS = "com.docker.network.endpoint.sysctls"
 
 PARENT, MACVLAN_MODE = "parent", "macvlan_mode"
-MACVLAN_MODES = {"private": 1, "vepa": 2, "bridge": 4, "passthru": 8}  # as the kernel has them
-BRIDGE_MTU, OVERLAY_MTU = 1500, 1450  # the second where no other node shows what fits
+MACVLAN_MODES = {"private": 1, "vepa": 2, "bridge": 4, "passthru": 8}  # kernel constants
+BRIDGE_MTU, OVERLAY_MTU = 1500, 1450  # the overlay default applies on a standalone node
 _INTERFACE = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 _MAC = re.compile(r"([0-9a-fA-F]{2}[:-]){5}[0-9a-fA-F]{2}")
 _BRIDGE_OPTIONS = {BRIDGE_NAME, ICC, MASQUERADE, HOST_BINDING, MTU_OPTION, MTU_OPTION_ALIAS, INTERFACE_PREFIX, SPOOFING}
 
 
 class BridgeOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """What a network's options come to. `interface`: the bridge's name on the host. `spoofing`: containers may use addresses that
-    are not theirs."""
+    """Holds a network's parsed driver options.
+
+    `interface` is the bridge's name on the host. `spoofing` allows containers to use addresses that were not assigned to them.
+    """
 
     interface: str
     icc: bool = True
@@ -50,7 +53,7 @@ class BridgeOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_bridge_options(network: Network) -> BridgeOptions:
-    """Raises InvalidArgument, Unsupported."""
+    """Parse the network's driver options. Raises InvalidArgument or Unsupported."""
     options = network.spec.options
     overlay = network.spec.driver != "bridge"
     if not overlay:
@@ -71,8 +74,8 @@ def parse_bridge_options(network: Network) -> BridgeOptions:
 
 
 def check_spec(spec: NetworkSpec) -> None:
-    """Refuse what this node cannot make. Raises InvalidArgument, Forbidden, NotFound, NotAcceptable."""
-    # As Docker's, a name may have spaces inside.
+    """Reject a spec that this node cannot create. Raises InvalidArgument, Forbidden, NotFound, NotAcceptable or Unsupported."""
+    # As in Docker, a name may contain inner spaces.
     check_name("network", spec.name if spec.name.endswith(" ") else spec.name.replace(" ", "-"))
     limits.check_labels(spec.labels)
     if spec.name in PREDEFINED:
@@ -105,7 +108,10 @@ def _check_macvlan(spec: NetworkSpec) -> None:
 
 
 def enabled_ip_versions(spec: NetworkSpec) -> set[int]:
-    """The IP versions of a network; an IPv6 subnet brings its own unless IPv6 was refused. Raises InvalidArgument where none is left."""
+    """Return the enabled IP versions.
+
+    An IPv6 subnet enables IPv6 unless it is explicitly disabled. Raises InvalidArgument if none is enabled.
+    """
     pools = spec.ipam.config if spec.ipam else ()
     six = any(":" in pool.subnet for pool in pools) if spec.enable_ipv6 is None else spec.enable_ipv6
     found = {version for version, on in ((4, spec.enable_ipv4 is not False), (6, six)) if on}
@@ -121,7 +127,7 @@ def validate_interface_name(name: str, longest: int = 15) -> str:
 
 
 def check_endpoint(settings: EndpointSettings) -> None:
-    """Refuse what no network gives. Raises InvalidArgument, Unsupported."""
+    """Validate the endpoint settings that do not depend on the network. Raises InvalidArgument or Unsupported."""
     for text in settings.links or ():
         parse_link(text)
     for text in settings.ipam_config.link_local_ips if settings.ipam_config else ():
@@ -141,7 +147,7 @@ def _check_link_local(text: str) -> None:
 
 
 def parse_link(text: str) -> tuple[str, str]:
-    """ "db:database", "db" or, as `docker inspect` writes it, "/db:/web/database" → (container, alias). Raises InvalidArgument."""
+    """Parse "db:database", "db" or the `docker inspect` form "/db:/web/database" into (container, alias). Raises InvalidArgument."""
     name, _, alias = text.partition(":")
     name, alias = name.removeprefix("/"), (alias or name).rpartition("/")[2]
     if not name or not alias or any(c.isspace() or c == ":" for c in name + alias):
@@ -150,9 +156,9 @@ def parse_link(text: str) -> tuple[str, str]:
 
 
 def parse_endpoint_options(options: dict[str, str] | None) -> tuple[str, dict[str, str]]:
-    """(interface name or "", sysctls by path below /proc/sys, with IFNAME where the interface's name goes).
+    """Return the requested interface name (or "") and the sysctls, keyed by their path under /proc/sys.
 
-    Other drivers' options mean nothing here, as in Docker.
+    Paths contain IFNAME as a placeholder for the interface name. As in Docker, other drivers' options are ignored.
     """
     name, sysctls = "", {}
     for key, value in (options or {}).items():
@@ -187,7 +193,7 @@ def _parse_bool_option(options: dict[str, str], name: str, default: bool) -> boo
 
 
 def _parse_ipv4_option(options: dict[str, str], name: str) -> str:
-    """An address, "" for any."""
+    """Parse an IPv4 address option. Return "" if it is unset or 0.0.0.0."""
     text = options.get(name, "")
     try:
         address = IPv4Address(text or "0.0.0.0")

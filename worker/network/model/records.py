@@ -1,8 +1,7 @@
-"""What the network keeps on disk: networks below the root folder, sandboxes below the state folder.
+"""Persists network records in the root directory and sandbox records in the state directory.
 
-A network's file is written before anything of it exists and removed after everything is gone; so is a sandbox's. What a
-killed daemon left half done is found by comparing these files with the kernel. Sandboxes do not outlive a reboot, so
-their files are not synced.
+A record is written before its kernel objects are created and deleted after they are removed. After a crash, comparing the records
+with the kernel reveals any unfinished work. Sandboxes do not survive a reboot, so their records are not fsynced.
 """
 
 from __future__ import annotations
@@ -30,17 +29,17 @@ Interface = IPv4Interface | IPv6Interface
 
 @lru_cache(maxsize=64)
 def parse_interface(text: str) -> Interface:
-    """One of an endpoint's addresses. Its start asks for each a dozen times, and ipaddress is slow."""
+    """Parse an address with a prefix length. Cached, because `ipaddress` is slow and a container start parses each one a dozen times."""
     return ip_interface(text)
 
 
 class Endpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A container's interface on one network. Addresses with prefix length, "" where it has none of that version."""
+    """Describes a container's interface on one network. Addresses include the prefix length and are "" for an unused IP version."""
 
     network_id: str
     endpoint_id: str
     interface: str  # inside the sandbox
-    host_interface: str  # "" on a macvlan network: there the kernel has no other end
+    host_interface: str  # "" for macvlan, which has no host end
     mac: str
     ipv4: str = ""
     ipv6: str = ""
@@ -48,25 +47,28 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     gateway6: str = ""
     sysctls: dict[str, str] = {}
     dns_names: list[str] = []
-    settings: EndpointSettings = EndpointSettings()  # as asked for
+    settings: EndpointSettings = EndpointSettings()  # as requested
 
     @property
     def derived_mac(self) -> str:
-        """The one that follows from its IP address, by which other nodes know it, where it has another one; else ""."""
+        """Return the MAC address derived from the IP address, which other nodes use, if the endpoint has a custom one.
+
+        Otherwise return "".
+        """
         first = self.ipv4 or self.ipv6
         usual = derive_mac(parse_interface(first).ip) if first and self.mac else self.mac
         return "" if usual == self.mac else usual
 
     @property
     def addresses(self) -> list[Interface]:
-        """All that its interface has, with the link-local ones that were asked for."""
+        """Return all addresses of the interface, including requested link-local ones."""
         asked = self.settings.ipam_config
         local = [f"{ip}/{64 if ':' in ip else 16}" for ip in (asked.link_local_ips if asked else ())]
         return [parse_interface(text) for text in (self.ipv4, self.ipv6, *local) if text]
 
 
 class SandboxRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A sandbox: what was asked, what it got. `ports` have their host ports; `mode` is bridge, host or none."""
+    """Records a sandbox's spec and allocations. `ports` have their host ports resolved. `mode` is bridge, host or none."""
 
     spec: SandboxSpec
     mode: str = "bridge"
@@ -79,18 +81,18 @@ class SandboxRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
 
 
 class NetworkRecords:
-    """The folders and files of the network."""
+    """Manages the network layer's directories and record files."""
 
     def __init__(self, settings: Settings) -> None:
         self._networks_dir = settings.root / "networks"
         self._cluster_dir = settings.root / "networks" / "cluster"
         self._sandboxes_dir = settings.state / "network" / "sandboxes"
-        # By this name programs in containers find their id in /proc/self/mountinfo.
+        # Applications in containers rely on this directory name to find their container ID in /proc/self/mountinfo.
         self._etc_dir = settings.state / "network" / "containers"
-        # The last release's; running containers have them mounted.
+        # The previous release used this directory, and running containers still have its files mounted.
         self._legacy_etc_dir = settings.state / "network" / "files"
         self._namespaces_dir = settings.state / "netns"
-        self.resolver_dir = settings.state / "network"  # where the resolver's socket is
+        self.resolver_dir = settings.state / "network"  # holds the resolver's socket
 
     def create_directories(self) -> None:
         for folder in (self.resolver_dir, self._namespaces_dir):
@@ -98,12 +100,12 @@ class NetworkRecords:
         for folder in (self._networks_dir, self._cluster_dir, self._sandboxes_dir, self._etc_dir):
             folder.mkdir(parents=True, exist_ok=True)
         for files in self._legacy_etc_dir.glob("*"):
-            with suppress(OSError):  # newer ones are there
+            with suppress(OSError):  # newer files already exist
                 files.rename(self._etc_dir / files.name)
 
     @property
     def namespaces_dir(self) -> Path:
-        """Where sandboxes' namespaces are."""
+        """Return the directory in which sandbox namespaces are pinned."""
         return self._namespaces_dir
 
     def namespace_path(self, container_id: str) -> Path:
@@ -113,7 +115,7 @@ class NetworkRecords:
         return sorted(os.listdir(self._namespaces_dir))
 
     def etc_dir(self, container_id: str) -> Path:
-        """The folder of a sandbox's resolv.conf, hosts and hostname."""
+        """Return the directory that holds a sandbox's resolv.conf, hosts and hostname."""
         return self._etc_dir / container_id
 
     def list_etc_dirs(self) -> list[str]:
@@ -141,7 +143,7 @@ class NetworkRecords:
 
 
 def _load_records(folder: Path, kind: type[T]) -> Iterator[T]:
-    """All records of a folder; remains of interrupted writes are removed."""
+    """Yield all records in a directory, deleting temporary files left by interrupted writes."""
     for path in sorted(folder.iterdir()):
         if path.name.startswith("."):
             path.unlink()

@@ -1,1 +1,1 @@
-"""Names in containers: the daemon's side of the resolver, and the files in /etc."""
+"""Provides name resolution for containers: the daemon's side of the embedded DNS resolver, and the files in /etc."""

@@ -1,4 +1,4 @@
-"""A connection to a resolver (resolver/control.py): messages both ways, with open files, and waiting until all is done."""
+"""Implements the daemon's end of the resolver control connection. worker/network/resolver/control.py describes the protocol."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from contextlib import suppress
 from worker.network.names.dns_sockets import DnsSockets
 from worker.network.resolver.frames import FrameReader, Message, encode_frame
 
-RESOLVER_TIMEOUT = 2.0  # seconds that a resolver may take to answer
+RESOLVER_TIMEOUT = 2.0  # seconds
 
 
 class ResolverConnection:
-    """`hello` is what the resolver said first."""
+    """Exchanges messages and file descriptors with the resolver. `hello` is the resolver's first message."""
 
     def __init__(self, sock: socket.socket) -> None:
         self._socket = sock
         self._incoming = FrameReader()
         self._send_queue: asyncio.Queue[tuple[bytes, DnsSockets | None]] = asyncio.Queue()
         self._pending_syncs: dict[int, asyncio.Future[dict[str, int]]] = {}
-        self._sent_count = self._acked_count = 0  # messages, counted
+        self._sent_count = self._acked_count = 0  # message counts
         self._closed = False
         self.hello: Message = {}
 
@@ -32,12 +32,15 @@ class ResolverConnection:
             self.hello = next(self._incoming.messages(), {})
 
     def send(self, message: Message, sockets: DnsSockets | None = None) -> None:
-        """`sockets` stay the caller's; where they were closed meanwhile, nothing is said."""
+        """Queue a message. The caller keeps ownership of `sockets`. If they are closed before it is sent, the message is dropped."""
         self._sent_count += 1
         self._send_queue.put_nowait((encode_frame(message), sockets))
 
     async def sync(self, *, sums: bool = False) -> dict[str, int]:
-        """Return once all before is done, or the connection has ended. Raises TimeoutError."""
+        """Wait until the resolver has processed all earlier messages or the connection closes. Raises TimeoutError.
+
+        If `sums` is set, return the checksum of each network's records.
+        """
         if self._closed or (self._acked_count == self._sent_count and not sums):
             return {}
         done: asyncio.Future[dict[str, int]] = asyncio.get_running_loop().create_future()
@@ -56,10 +59,10 @@ class ResolverConnection:
                 files = [sockets.udp.fileno(), sockets.tcp.fileno(), sockets.namespace] if sockets else []
                 await self._write(data, files)
             except OSError:
-                self._shut_down()  # reading finds the end
+                self._shut_down()  # the reader will see EOF
 
     async def messages(self) -> AsyncIterator[Message]:
-        """Until the end of the connection."""
+        """Yield the resolver's messages until the connection closes."""
         try:
             while await self._read():
                 for message in self._incoming.messages():
@@ -73,13 +76,13 @@ class ResolverConnection:
             self._shut_down()
 
     def stop_resolver(self) -> None:
-        """Let the resolver end, and with it the connection."""
+        """Request that the resolver exit, and shut down the connection."""
         with suppress(OSError):
             self._socket.send(encode_frame({"do": "end"}))
         self._shut_down()
 
     def close(self) -> None:
-        """Once nobody reads or writes any more. Idempotent."""
+        """Close the socket. Call only after the reader and writer have stopped. Idempotent."""
         self._shut_down()
         self._incoming.close()
         self._socket.close()

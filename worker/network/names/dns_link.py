@@ -1,7 +1,7 @@
-"""The daemon's side of its resolver (resolver/): finds the one of an earlier daemon or starts one, and keeps it up to date.
+"""Supervises the resolver process: adopts the one from a previous daemon or starts a new one, and keeps it up to date.
 
-What is said while there is none counts all the same: a resolver that is new hears everything. One that dies is started anew, its
-sockets are made again.
+Updates made while no resolver is running are not lost, because a new resolver receives the full state. If the resolver dies, it
+is restarted and its sockets are handed over or reopened.
 """
 
 from __future__ import annotations
@@ -25,16 +25,19 @@ from worker.network.names.dns_sockets import DnsSockets
 from worker.network.resolver.frames import PROTOCOL_VERSION, Message
 from worker.node.beside import start_detached
 
-IDLE_TIMEOUT = 10.0  # seconds after the last sandbox in which the resolver is kept
-ADOPTED_RECORDS_TIMEOUT = 10.0  # seconds in which an earlier daemon's names stay where the control plane is not heard
+IDLE_TIMEOUT = 10.0  # seconds to keep the resolver after the last sandbox closes
+ADOPTED_RECORDS_TIMEOUT = 10.0  # seconds to keep a previous daemon's records if no manager responds
 RESTART_DELAY = 0.2
 
 log = structlog.get_logger()
 
 
 class SandboxDnsConfig(msgspec.Struct, frozen=True):
-    """What the resolver needs to know of a sandbox: zones are (id, name, subnets), upstreams (address, at home), links (network's id,
-    alias, name): names that it alone has for others."""
+    """Configures DNS for one sandbox.
+
+    `zones` are (network ID, name, subnets). `upstreams` are (address, whether to query from the host's namespace). `links` are
+    (network ID, alias, name) and define aliases that only this sandbox sees.
+    """
 
     zones: Sequence[tuple[str, str, Sequence[tuple[str, int]]]]
     upstreams: Sequence[tuple[str, bool]]
@@ -42,14 +45,21 @@ class SandboxDnsConfig(msgspec.Struct, frozen=True):
 
 
 class ResolverCallbacks(msgspec.Struct, frozen=True):
-    """`use`: make service addresses reachable for a sandbox. `reopen`: open a sandbox's sockets anew, None where it is gone."""
+    """Holds the supervisor's callbacks.
+
+    `use` makes service VIPs reachable from a sandbox. `reopen` opens new DNS sockets in a sandbox, or returns None if it no
+    longer exists.
+    """
 
     use: Callable[[str, Sequence[str]], Awaitable[None]]
     reopen: Callable[[str], Awaitable[DnsSockets | None]]
 
 
 class ResolverSupervisor:
-    """`folder` is for the socket, `pins` has the sandboxes' namespaces. `adopt` first, then `run` in a task."""
+    """Runs and updates the resolver. Call `adopt` first, then start `run` as a task.
+
+    `folder` holds the control socket, and `pins` holds the sandboxes' namespaces.
+    """
 
     def __init__(self, folder: Path, pins: Path, names: NameTable, callbacks: ResolverCallbacks) -> None:
         self._socket_path = folder / "resolver.sock"
@@ -58,31 +68,28 @@ class ResolverSupervisor:
         self._names = names
         self._callbacks = callbacks
         self._configs: dict[str, SandboxDnsConfig] = {}
-        self._sockets: dict[
-            str, DnsSockets
-        ] = {}  # of those that this daemon opened: what is asked waits in them for a new resolver
+        # opened by this daemon; queries queue in them while the resolver restarts
+        self._sockets: dict[str, DnsSockets] = {}
         self._connection: ResolverConnection | None = None
-        self._adopted: dict[
-            str, list[str]
-        ] = {}  # sandboxes of an earlier daemon's resolver, with the addresses in use there
-        self._using_adopted_records = False  # its names are kept
+        self._adopted: dict[str, list[str]] = {}  # VIPs in use in each sandbox of an adopted resolver
+        self._using_adopted_records = False  # the previous daemon's records are still in use
         self._changed = asyncio.Event()
 
-    # -- what it is to serve
+    # -- sandboxes and records
 
     async def adopt(self) -> None:
-        """Find the resolver of an earlier daemon."""
+        """Connect to the resolver of a previous daemon, if one is running."""
         with suppress(OSError, TimeoutError, ValueError):
             self._connection = await self._connect()
             self._adopted = dict(self._connection.hello["clients"])
             self._using_adopted_records = bool(self._adopted)
 
     def adopted_vips(self, id: str) -> list[str] | None:
-        """The service addresses in use in a sandbox that an earlier daemon's resolver serves; None where it does not."""
+        """Return the VIPs in use in a sandbox, or None if an adopted resolver does not serve it."""
         return self._adopted.get(id)
 
     def add_sandbox(self, id: str, served: SandboxDnsConfig, sockets: DnsSockets | None) -> None:
-        """`sockets` are its own from now on; None for a sandbox that was adopted."""
+        """Start serving a sandbox and take ownership of `sockets`. Pass None for an adopted sandbox."""
         self._configs[id] = served
         if sockets is not None:
             self._sockets[id] = sockets
@@ -97,7 +104,7 @@ class ResolverSupervisor:
         return id in self._configs
 
     def remove_sandbox(self, id: str) -> None:
-        """Idempotent."""
+        """Stop serving a sandbox. Idempotent."""
         if self._configs.pop(id, None) is not None or id in self._adopted:
             self._adopted.pop(id, None)
             self._send({"do": "stop", "id": id})
@@ -106,23 +113,23 @@ class ResolverSupervisor:
         self._changed.set()
 
     def prune_adopted(self) -> None:
-        """Sandboxes that an earlier daemon served and nobody mentioned since are gone."""
+        """Stop serving adopted sandboxes that this daemon has not recovered."""
         for id in [id for id in self._adopted if id not in self._configs]:
             self.remove_sandbox(id)
 
     def send_changes(self) -> None:
-        """Names changed."""
+        """Send the changed records to the resolver."""
         if self._connection is not None and not self._using_adopted_records:
             self._send_records(self._names.pop_changes())
 
     def replace_adopted_records(self) -> None:
-        """The names that are known now are all: what an earlier daemon told goes."""
+        """Replace a previous daemon's records with the current ones, which are now complete."""
         if self._using_adopted_records:
             self._using_adopted_records = False
             self._send_all_records()
 
     async def flush(self) -> None:
-        """Return once all that was said so far is done, where a resolver runs."""
+        """Wait until the resolver, if running, has processed all messages. Restart it if it does not respond."""
         if (line := self._connection) is not None:
             try:
                 await line.sync()
@@ -131,7 +138,7 @@ class ResolverSupervisor:
                 line.stop_resolver()
 
     async def fetch_checksums(self) -> dict[str, int] | None:
-        """What the names of each network add up to in the resolver; None where there is none, or it keeps an earlier daemon's."""
+        """Return the resolver's checksum for each network, or None if it is not running or still has a previous daemon's records."""
         line = self._connection
         if line is None or self._using_adopted_records:
             return None
@@ -141,7 +148,7 @@ class ResolverSupervisor:
             return {}
 
     async def reopen_sockets(self, id: str) -> None:
-        """Serve a sandbox by new sockets."""
+        """Replace a sandbox's DNS sockets with new ones."""
         if id in self._configs and self._connection is not None:
             if (sockets := self._sockets.pop(id, None)) is not None:
                 sockets.close()
@@ -149,14 +156,14 @@ class ResolverSupervisor:
             await self.flush()
 
     async def resend_records(self) -> None:
-        """All names anew, whatever the resolver knows."""
+        """Replace all records in the resolver."""
         self._send_all_records()
         await self.flush()
 
-    # -- the resolver itself
+    # -- the resolver process
 
     async def run(self) -> None:
-        """Keep one running while there are sandboxes that want names, for ever."""
+        """Keep a resolver running whenever a sandbox needs DNS."""
         while True:
             if self._connection is None:
                 await self._wait_until_needed()
@@ -166,7 +173,7 @@ class ResolverSupervisor:
                 self._connection = None
 
     def close(self) -> None:
-        """Let go of it: it serves on."""
+        """Disconnect from the resolver, which keeps running."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
@@ -179,7 +186,7 @@ class ResolverSupervisor:
             await self._changed.wait()
 
     async def _start_resolver(self) -> None:
-        """Start a resolver, and tell it everything."""
+        """Start a resolver and send it the full state."""
         try:
             listener = self._listen()
             try:
@@ -211,7 +218,7 @@ class ResolverSupervisor:
         return listener
 
     async def _connect(self) -> ResolverConnection:
-        """Raises OSError, TimeoutError, ValueError (it is of another version; it ends then)."""
+        """Connect and read the greeting. Raises OSError or TimeoutError. On a version mismatch, stop the resolver and raise ValueError."""
         sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         try:
             sock.connect(str(self._socket_path))
@@ -228,7 +235,7 @@ class ResolverSupervisor:
         return line
 
     async def _handle_connection(self, line: ResolverConnection) -> None:
-        """Until it ends, or is not needed any more."""
+        """Handle the connection until the resolver exits or is no longer needed."""
         try:
             async with asyncio.TaskGroup() as group:
                 tasks = [
@@ -253,7 +260,7 @@ class ResolverSupervisor:
             return ""
 
     async def _stop_when_idle(self, line: ResolverConnection) -> None:
-        """End it some time after the last sandbox."""
+        """Stop the resolver once it has had no sandboxes for `IDLE_TIMEOUT`."""
         while True:
             self._changed.clear()
             if not self._configs and not self._adopted:
@@ -287,7 +294,7 @@ class ResolverSupervisor:
             sockets.close()
 
     def _send_sandbox(self, id: str) -> None:
-        """Hand a sandbox over, or tell what changed of one that was handed over."""
+        """Hand a sandbox's sockets to the resolver, or update the config of an adopted sandbox."""
         if self._connection is None:
             return
         shape = _encode_config(self._configs[id])

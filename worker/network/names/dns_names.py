@@ -1,7 +1,9 @@
-"""Who has which name on which network: containers of this node, services of the cluster, users' containers on other nodes. Pure.
+"""Builds each network's DNS records from local containers, cluster services and standalone containers on other nodes.
 
-A name may have several owners on one network (a shared alias): all their addresses answer. What the resolver has to hear of is
-collected, and taken by `take`; resolver/names.py says what the kinds are.
+It performs no I/O.
+
+A name with several owners, such as a shared alias, resolves to all of their addresses. Changes accumulate until `pop_changes`
+collects them for the resolver. worker/network/resolver/names.py describes the record kinds.
 """
 
 from __future__ import annotations
@@ -13,16 +15,16 @@ from common.wire import Backend, Peer, ServiceEndpoint
 from worker.network.model.records import Endpoint, parse_interface
 from worker.network.resolver.names import RECORD_KINDS, checksum
 
-RecordChanges = dict[str, dict[str, dict[str, Any]]]  # network → kind → key → value, None where it is gone
+RecordChanges = dict[str, dict[str, dict[str, Any]]]  # network → kind → key → value, or None if deleted
 RecordLayer = dict[str, dict[str, dict[str, Any]]]
 
 
 class NameTable:
-    """Containers come and go one by one, services and containers of other nodes as whole sets."""
+    """Holds the DNS records. Local containers are updated individually; services and remote containers are replaced as full sets."""
 
     def __init__(self) -> None:
         self._containers: dict[str, dict[str, dict[str, list[str]]]] = {}  # network, name, container → addresses
-        self._owners: dict[str, dict[str, str]] = {}  # network, address → the container's name
+        self._owners: dict[str, dict[str, str]] = {}  # network, address → container name
         self._services: RecordLayer = {}
         self._remote_containers: RecordLayer = {}
         self._dirty_keys: dict[tuple[str, str, str], None] = {}
@@ -51,7 +53,7 @@ class NameTable:
             self._mark_dirty(endpoint.network_id, "owners", address)
 
     def set_services(self, endpoints: Iterable[ServiceEndpoint]) -> None:
-        """Replace all services' names."""
+        """Replace the records of all services."""
         layer: RecordLayer = {}
         for endpoint in endpoints:
             known = layer.setdefault(endpoint.network_id, {kind: {} for kind in RECORD_KINDS})
@@ -66,7 +68,7 @@ class NameTable:
         self._services = layer
 
     def set_remote_containers(self, peers: Iterable[Peer]) -> None:
-        """Replace the names of users' containers on other nodes."""
+        """Replace the records of standalone containers on other nodes."""
         layer: RecordLayer = {}
         for peer in peers:
             if not peer.names:
@@ -83,18 +85,18 @@ class NameTable:
         return found
 
     def checksums(self) -> dict[str, int]:
-        """What each network's names add up to in a resolver that knows all that was taken."""
+        """Return the checksum of each network's records, leaving the pending changes intact."""
         marks, self._dirty_keys = self._dirty_keys, {}
         told, self._dirty_keys = self.pop_full_state(), marks
         return {network: checksum(kinds) for network, kinds in told.items()}
 
     def pop_changes(self) -> RecordChanges:
-        """What looks different since the last time."""
+        """Return and clear the pending changes."""
         marks, self._dirty_keys = self._dirty_keys, {}
         return self._build_changes(marks)
 
     def pop_full_state(self) -> RecordChanges:
-        """Everything; it counts as taken."""
+        """Return all records and clear the pending changes."""
         self._dirty_keys = {}
         for network, names in self._containers.items():
             self._mark_dirty(network, "names", *names)
@@ -138,7 +140,10 @@ def _endpoint_addresses(endpoint: Endpoint) -> list[str]:
 
 
 def _service_names(endpoint: ServiceEndpoint) -> Iterator[tuple[str, list[str]]]:
-    """A service's own names lead to its VIP, or to its tasks where it has none; tasks.NAME to the tasks."""
+    """Yield a service's (name, addresses) records.
+
+    NAME resolves to the VIP, or to the tasks if there is none. tasks.NAME resolves to the tasks.
+    """
     ready = [backend for backend in endpoint.backends if backend.ready and backend.address]
     tasks = [address for backend in ready for address in _backend_addresses(backend)]
     for name in (endpoint.service_name, *endpoint.aliases):
@@ -148,8 +153,11 @@ def _service_names(endpoint: ServiceEndpoint) -> Iterator[tuple[str, list[str]]]
 
 
 def _task_names(endpoint: ServiceEndpoint, ready: Sequence[Backend]) -> Iterator[tuple[str, list[str]]]:
-    """SLOT.NAME and the names of containers. Where no task of a slot is ready, they lead to one that has started: members of a database
-    have to find one another before they are healthy."""
+    """Yield the records for SLOT.NAME and for container names.
+
+    If a slot has no ready task, they resolve to a started one, because members of a database cluster must find each other before
+    they become healthy.
+    """
     served = {backend.slot for backend in ready if backend.slot}
     started = (b for b in endpoint.backends if b.started and not b.ready and b.address and b.slot not in served)
     for backend in (*ready, *started):
@@ -164,7 +172,7 @@ def _backend_addresses(backend: Backend) -> list[str]:
 
 
 def _reverse_records(endpoint: ServiceEndpoint) -> Mapping[str, str]:
-    """Also tasks that are not ready: what an address is does not depend on that."""
+    """Return the reverse (address → name) records of a service, including tasks that are not ready."""
     owners = {endpoint.vip: endpoint.service_name} if endpoint.vip else {}
     for backend in endpoint.backends:
         name = _task_dns_name(endpoint, backend.container_name, backend.slot)
@@ -173,7 +181,7 @@ def _reverse_records(endpoint: ServiceEndpoint) -> Mapping[str, str]:
 
 
 def _srv_records(endpoint: ServiceEndpoint) -> dict[str, list[tuple[int, str]]]:
-    """For SRV: the service's ports by their names and numbers, such as "_http._tcp.web" and "_80._tcp.web"."""
+    """Return the SRV targets for each port by name and by number, such as "_http._tcp.web" and "_80._tcp.web"."""
     ready = [backend for backend in endpoint.backends if backend.ready and backend.address]
     found = {}
     for port in endpoint.exposed:

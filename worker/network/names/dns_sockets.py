@@ -1,7 +1,7 @@
-"""The resolver's sockets inside a sandbox. They belong to its namespace; the resolver serves them (resolver/).
+"""Opens the sockets on which the resolver serves a sandbox. They belong to the sandbox's namespace.
 
-They listen on ports of the kernel's choice, and a rule in the namespace leads 127.0.0.11:53 there: so a container may
-serve DNS itself on 0.0.0.0:53.
+They listen on ephemeral ports, and a DNAT rule redirects 127.0.0.11:53 to them. This leaves the container free to run its own DNS
+server on 0.0.0.0:53.
 """
 
 from __future__ import annotations
@@ -15,18 +15,18 @@ from worker.network.names.files import EMBEDDED_DNS_ADDRESS
 
 _TABLE = "shoal_dns"
 _BACKLOG = 64
-_RCVBUFFORCE, _RECEIVE_BUFFER_SIZE = 33, 1 << 19  # bytes of questions that may wait, also above the host's limit
+_RCVBUFFORCE, _RECEIVE_BUFFER_SIZE = 33, 1 << 19  # receive buffer in bytes, forced past the host's limit
 
 
 class DnsSockets:
-    """One UDP and one listening TCP socket, non-blocking, and the namespace, an open file."""
+    """Holds a sandbox's non-blocking UDP and TCP DNS sockets and a descriptor of its namespace."""
 
     def __init__(self, udp: socket.socket, tcp: socket.socket, namespace: int) -> None:
         self.udp, self.tcp, self.namespace = udp, tcp, namespace
 
     @classmethod
     def open_in_current_namespace(cls) -> DnsSockets:
-        """Open both in the calling thread's namespace, whose loopback must be up, and lead port 53 to them."""
+        """Open the sockets in the calling thread's namespace and redirect port 53 to them. The loopback interface must be up."""
         with ExitStack() as undo:
             udp = undo.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK))
             tcp = undo.enter_context(socket.socket(socket.AF_INET, socket.SOCK_STREAM | socket.SOCK_NONBLOCK))
@@ -40,7 +40,7 @@ class DnsSockets:
         return cls(udp, tcp, namespace)
 
     def close(self) -> None:
-        """Idempotent."""
+        """Close the sockets and the namespace descriptor. Idempotent."""
         self.udp.close()
         self.tcp.close()
         if self.namespace >= 0:
@@ -49,7 +49,10 @@ class DnsSockets:
 
 
 def redirect_script(udp: int, tcp: int) -> str:
-    """Replaces what an earlier daemon led elsewhere. On a fresh namespace nothing is deleted, so nothing waits (nft.py)."""
+    """Return the script that redirects port 53, replacing any earlier redirect.
+
+    It deletes nothing in a new namespace, which avoids the delay described in `NftContext.close`.
+    """
     return f"""table ip {_TABLE}
 flush table ip {_TABLE}
 table ip {_TABLE} {{

@@ -1,4 +1,4 @@
-"""Which text each container's resolv.conf, hosts and hostname get. The texts' grammar is in files.py."""
+"""Determines the contents of each container's resolv.conf, hosts and hostname. worker/network/names/files.py handles the file formats."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class EtcFiles:
         self._records = records
 
     def effective_resolv_conf(self, spec: SandboxSpec) -> ResolvConf:
-        """What the container asked for, over the daemon's settings, over the host's resolv.conf."""
+        """Return the DNS config. The container's options override the daemon's settings, which override the host's resolv.conf."""
         dns = spec.dns or tuple(self._settings.dns)
         return files.apply_overrides(
             files.read_host_resolv_conf(), dns=dns, search=spec.dns_search, options=spec.dns_options
@@ -50,8 +50,7 @@ class EtcFiles:
         gateways = chain(
             (e.gateway4 or e.gateway6 for e in endpoints), (str(b.ip) for n in networks for b in n.gateways)
         )
-        # An internal network has no way out, but the host's bridge has an address there. In the host's own namespace the host is reached as
-        # any host reaches itself.
+        # An internal network has no gateway, so fall back to the bridge's address. In host mode, the host is reachable on loopback.
         gateway = self._settings.host_gateway_ips or [next(filter(None, gateways), "127.0.0.1")]
         resolved = [
             (name, meant)

@@ -1,6 +1,6 @@
-"""The three files that a container sees in /etc: resolv.conf, hosts, hostname. Texts are pure; writing is in place.
+"""Parses, renders and writes a container's resolv.conf, hosts and hostname files.
 
-A running container has these files mounted, so they are rewritten and never replaced.
+These files are bind-mounted into running containers, so they are rewritten in place and never replaced.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ ff02::2\tip6-allrouters
 
 
 class ResolvConf(msgspec.Struct, frozen=True):
-    """The parts of a resolv.conf."""
+    """Holds the parsed contents of a resolv.conf."""
 
     servers: tuple[str, ...] = ()
     search: tuple[str, ...] = ()
     options: tuple[str, ...] = ()
 
 
-@lru_cache(maxsize=8)  # each container's start asks for the same
+@lru_cache(maxsize=8)  # every container start parses the same text
 def parse_resolv_conf(text: str) -> ResolvConf:
     servers: list[str] = []
     search: tuple[str, ...] = ()
@@ -56,7 +56,7 @@ def parse_resolv_conf(text: str) -> ResolvConf:
 
 
 def read_host_resolv_conf() -> ResolvConf:
-    """The host's resolv.conf, or what systemd-resolved forwards to where that names only its stub."""
+    """Return the host's resolv.conf, or systemd-resolved's upstream config if the former lists only the stub resolver."""
     stub = parse_resolv_conf(_read(_RESOLV_CONF_PATHS[0]))
     if stub.servers == ("127.0.0.53",) and (behind := parse_resolv_conf(_read(_RESOLV_CONF_PATHS[1]))).servers:
         return behind
@@ -82,7 +82,7 @@ def render_resolv_conf(resolver: ResolvConf) -> str:
 def apply_overrides(
     host: ResolvConf, *, dns: Sequence[str], search: Sequence[str], options: Sequence[str]
 ) -> ResolvConf:
-    """The host's resolver with what the container asked for instead; a search domain "." asks for none."""
+    """Apply the container's overrides to the host's config. A search domain of "." clears the search list."""
     return ResolvConf(
         tuple(dns) or host.servers,
         tuple(domain for domain in search if domain != ".") if search else host.search,
@@ -91,13 +91,13 @@ def apply_overrides(
 
 
 def without_loopback_servers(resolver: ResolvConf) -> ResolvConf:
-    """For a container without embedded DNS: the host's loopback resolvers would be its own loopback, so without them."""
+    """Remove loopback servers, which a container without embedded DNS cannot reach from its own namespace."""
     servers = tuple(server for server in resolver.servers if not is_loopback(server))
     return ResolvConf(servers, resolver.search, resolver.options)
 
 
 def with_embedded_dns(resolver: ResolvConf) -> ResolvConf:
-    """For a container with embedded DNS, which forwards to `resolver.servers`."""
+    """Return the config for a container that uses the embedded resolver, which forwards to `resolver.servers`."""
     options = resolver.options
     if not any(option.startswith("ndots:") for option in options):
         options = (*options, "ndots:0")
@@ -105,7 +105,7 @@ def with_embedded_dns(resolver: ResolvConf) -> ResolvConf:
 
 
 def check_dns_options(config: ContainerConfig, host: HostConfig) -> None:
-    """What a user wants in these files. Raises InvalidArgument."""
+    """Validate the user's DNS and hosts options. Raises InvalidArgument."""
     check_single_line("domain name", config.domainname)
     for domain in host.dns_search:
         check_single_line("DNS search domain", domain)
@@ -125,7 +125,7 @@ def check_servers(servers: Iterable[str]) -> None:
 
 
 def parse_extra_host(text: str) -> tuple[str, str]:
-    """ "name:address" or "name=address" → (name, address or host-gateway). Raises InvalidArgument."""
+    """Parse "name:address" or "name=address" into (name, address). The address may be host-gateway. Raises InvalidArgument."""
     separator = "=" if "=" in text else ":"
     name, found, address = text.partition(separator)
     address = address.strip("[]")
@@ -140,7 +140,7 @@ def parse_extra_host(text: str) -> tuple[str, str]:
 
 
 def render_hosts(own: Iterable[tuple[str, Sequence[str]]], extra: Iterable[tuple[str, str]]) -> str:
-    """`own`: (address, names) of the container's interfaces; `extra`: (name, address)."""
+    """Render a hosts file. `own` holds (address, names) for the container's interfaces, and `extra` holds (name, address)."""
     lines = [f"{address}\t{name}\n" for name, address in extra]
     lines += [f"{address}\t{' '.join(names)}\n" for address, names in own if names]
     return _DEFAULT_HOSTS + "".join(lines)

@@ -1,4 +1,4 @@
-"""Names for sandboxes: what each one's resolver knows, which servers it asks for the rest, which VIPs it reaches."""
+"""Configures DNS for each sandbox: its records, its upstream servers and the VIPs that it can reach."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class SandboxDns:
         self.resolver = ResolverSupervisor(records.resolver_dir, records.namespaces_dir, self._names, callbacks)
 
     def needs_resolver(self, record: SandboxRecord) -> bool:
-        """True where one of the sandbox's networks has names."""
+        """Return whether any of the sandbox's networks uses the embedded resolver."""
         return bool(self._dns_networks(record))
 
     def _dns_networks(self, record: SandboxRecord) -> list[LiveNetwork]:
@@ -47,7 +47,7 @@ class SandboxDns:
         return [network for network in networks if network and network.embedded_dns]
 
     async def open(self, record: SandboxRecord, sockets: DnsSockets | None = None) -> None:
-        """Make the sandbox's names known, and serve it where it wants that; `sockets` where it is new and has them already."""
+        """Register the sandbox's names and start serving it if it needs DNS. A new sandbox passes its already open `sockets`."""
         self.register(record)
         if self.needs_resolver(record):
             adopted = self.resolver.adopted_vips(record.id)
@@ -64,7 +64,7 @@ class SandboxDns:
             await self.resolver.flush()
 
     async def update(self, before: SandboxRecord, after: SandboxRecord) -> None:
-        """The sandbox's networks or names changed."""
+        """Apply a change to the sandbox's networks or names."""
         self._unregister(before)
         self.register(after)
         if self.resolver.is_serving(after.id) != self.needs_resolver(after):
@@ -81,7 +81,7 @@ class SandboxDns:
         self.register(after)
 
     async def close(self, record: SandboxRecord) -> None:
-        """Idempotent."""
+        """Remove the sandbox's names and stop serving it. Idempotent."""
         self._unregister(record)
         self.resolver.send_changes()
         self._vips.remove_sandbox(record.id)
@@ -94,22 +94,22 @@ class SandboxDns:
         self.resolver.send_changes()
 
     async def set_services(self, endpoints: Iterable[ServiceEndpoint]) -> None:
-        """All of them. Return once their names answer so."""
+        """Replace the records of all services, and wait until the resolver has applied them."""
         self._names.set_services(endpoints)
         self.resolver.replace_adopted_records()
         self.resolver.send_changes()
         await self.resolver.flush()
 
     def addresses(self, network: str, name: str) -> list[str]:
-        """Of the tasks of a service, or of whoever else has the name there."""
+        """Return the task addresses if `name` is a service, or else the addresses that it resolves to."""
         return self._names.addresses(network, f"tasks.{name}") or self._names.addresses(network, name)
 
     def checksums(self) -> dict[str, int]:
-        """What each network's names should add up to in the resolver."""
+        """Return the checksum that the resolver should have for each network."""
         return self._names.checksums()
 
     async def set_remote_containers(self, peers: Iterable[Peer]) -> None:
-        """Users' containers on other nodes. Return once their names answer so."""
+        """Replace the records of standalone containers on other nodes, and wait until the resolver has applied them."""
         self._names.set_remote_containers(peers)
         self.resolver.send_changes()
         await self.resolver.flush()
@@ -127,7 +127,7 @@ class SandboxDns:
         return await self._threads.run(open_there, undo=DnsSockets.close)
 
     def _build_config(self, record: SandboxRecord) -> SandboxDnsConfig:
-        """A sandbox on internal networks only asks nobody: it is to reach nothing outside."""
+        """Build the sandbox's DNS config. A sandbox with only internal networks gets no upstream servers, so no query leaves them."""
         zones = [
             (network.id, network.name, [(str(subnet.network_address), subnet.prefixlen) for subnet in network.subnets])
             for network in self._dns_networks(record)
@@ -141,7 +141,7 @@ class SandboxDns:
 
 
 def _replace_sockets() -> DnsSockets:
-    """In a namespace that had others: clients that keep their socket would go on to ask those."""
+    """Open new DNS sockets and delete the conntrack flows that would keep directing existing clients to the old ones."""
     sockets = DnsSockets.open_in_current_namespace()
     conntrack.delete_flows({files.EMBEDDED_DNS_ADDRESS})
     return sockets

@@ -1,1 +1,1 @@
-"""Bridges, and the tunnels that join them across nodes."""
+"""Manages each network's bridge and the VXLAN tunnels that connect the bridges of an overlay network across nodes."""

@@ -1,8 +1,8 @@
-"""A container with a MAC address of its choice is gone: its neighbours are told that its IP addresses are at the usual ones again.
+"""Resets neighbor caches after a container with a custom MAC address is removed. All calls block and must run in a pool thread.
 
-Nodes, and the containers on them, expect everybody at the MAC address that follows from the IP address (model/ipam.py). Neighbours on the
-same bridge alone learn another one, by asking. Without a word they would go on sending there, also once the IP address is somebody else's
-or the container on another node. Blocking: for pool threads.
+Nodes and containers expect the MAC address derived from the IP address (worker/network/model/ipam.py). Only neighbors on the same
+bridge learn a custom one, through ARP or NDP. Without an announcement they would keep using it after the IP address is reassigned
+or the container moves to another node.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ _ADVERTISEMENT, _OVERRIDE, _TARGET_MAC = 136, 0x20000000, 2
 
 
 def announce_mac(bridge: str, addresses: Iterable[IPv4Address | IPv6Address], mac: str) -> None:
-    """Containers hear it by the bridge; the node's own entries are removed. Nothing happens where the bridge is gone."""
+    """Announce on the bridge that `addresses` are at `mac`, and delete the host's neighbor entries.
+
+    Do nothing if the bridge is missing.
+    """
     found = [*addresses]
     try:
         index = socket.if_nametoindex(bridge)
@@ -38,7 +41,7 @@ def announce_mac(bridge: str, addresses: Iterable[IPv4Address | IPv6Address], ma
 
 
 def build_announcement(address: IPv4Address | IPv6Address, mac: bytes) -> bytes:
-    """An ARP answer, or a neighbour advertisement, that nobody asked for."""
+    """Build a gratuitous ARP reply or an unsolicited neighbor advertisement."""
     own = address.packed
     if isinstance(address, IPv4Address):
         return _BROADCAST_MAC + mac + _ARP + struct.pack("!HHBBH", 1, 0x0800, 6, 4, 2) + (mac + own) * 2

@@ -1,6 +1,6 @@
-"""Realising networks on this node: a bridge with the subnets' gateways, made when first needed.
+"""Sets up networks in the kernel. Each gets a bridge with its gateway addresses, created on first use.
 
-What connects the bridge of one of the cluster's networks with other nodes' bridges (overlays.py) comes and goes with it.
+A cluster network's tunnel (worker/network/overlay/overlays.py) is created and removed together with its bridge.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from worker.network.overlay.overlays import Overlays
 
 
 class Bridges:
-    """`mark`: how the aliases of this daemon's devices begin."""
+    """Creates, updates and removes bridges. `mark` is the alias prefix of the devices that this daemon owns."""
 
     def __init__(self, mark: str, threads: NamespaceThreads, overlays: Overlays) -> None:
         self._alias_prefix = mark
@@ -30,9 +30,10 @@ class Bridges:
         self._overlays = overlays
 
     async def set_up(self, network: LiveNetwork, *, fresh: bool = False, recovering: bool = False) -> int:
-        """Make the network's bridge, or repair it, once; return its index. `fresh`: Conflict where its name is in use.
+        """Create or repair the network's bridge unless it is already set up, and return its index.
 
-        Raises InvalidArgument if the MTU is too small for IPv6, unless the daemon is `recovering` an existing network.
+        If `fresh` is set, raise Conflict if the bridge name is in use. Raises InvalidArgument if the MTU is too small for IPv6,
+        unless the daemon is `recovering` an existing network.
         """
         async with network.lock:
             if not recovering:
@@ -40,7 +41,7 @@ class Bridges:
             return await self._set_up(network, fresh=fresh)
 
     async def sync_peers(self, networks: Iterable[LiveNetwork]) -> None:
-        """Bring those that are realised to what is known of other nodes now. One that fails holds up no other; raises why the last did."""
+        """Apply the current peers to the networks that are set up. Continue past failures, then raise the last error."""
         failure: Exception | None = None
         for network in networks:
             async with network.lock:
@@ -53,7 +54,7 @@ class Bridges:
             raise failure
 
     async def repair(self, network: LiveNetwork) -> None:
-        """Bring a network that is realised to what it should be, whatever happened to it."""
+        """Reapply the full configuration of a network that is set up, ignoring cached state."""
         async with network.lock:
             if network.index:
                 self._overlays.invalidate(network)
@@ -61,12 +62,12 @@ class Bridges:
                 await self._set_up(network, fresh=False)
 
     async def tear_down(self, network: LiveNetwork) -> None:
-        """Idempotent."""
+        """Remove the network's bridge and tunnel. Idempotent."""
         async with network.lock:
             await self._tear_down(network)
 
     async def tear_down_if_unused(self, network: LiveNetwork) -> None:
-        """The same where no container is on the network."""
+        """Remove the network's bridge and tunnel if no container is attached."""
         async with network.lock:
             if network.index and not network.endpoints:
                 await self._tear_down(network)
@@ -111,7 +112,7 @@ class Bridges:
     async def _tear_down(self, network: LiveNetwork) -> None:
         network.index, network.node_addresses = 0, None
         if network.macvlan_mode:
-            return  # the parent is the host's
+            return  # the parent interface belongs to the host
         await self._overlays.disconnect(network)
         await self._threads.run(partial(links.remove_link, network.options.interface))
 
@@ -119,7 +120,7 @@ class Bridges:
 def build_bridge_spec(
     network: LiveNetwork, own: tuple[Interface, ...] | None, *, alias: str = "", fresh: bool = False
 ) -> BridgeSpec:
-    """A node with an address of its own on the network takes in under the MAC address that follows from it, as others expect."""
+    """Build the bridge spec. If the node has an address on the network, the MAC address is derived from it, as other nodes expect."""
     gateways = network.gateways
     mac = derive_mac((own or gateways)[0].ip) if own or gateways else _mac_from_network_id(network.id)
     return BridgeSpec(

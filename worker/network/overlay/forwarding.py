@@ -1,8 +1,8 @@
-"""What a node's kernel has to know to reach containers on other nodes, and the netlink messages that bring it there. Pure.
+"""Computes the forwarding and neighbor entries for containers on other nodes, and builds the netlink messages that apply them.
 
-A tunnel (VXLAN device) learns nothing and floods nothing. For each peer it has a forwarding entry (MAC address → host), the
-bridge one that leads the MAC address to the tunnel, and the tunnel a neighbour entry (IP address → MAC address) from which it
-answers ARP and neighbour solicitations in the peer's place.
+A VXLAN device neither learns nor floods. Each peer therefore needs three static entries: an FDB entry in the tunnel (MAC address
+→ host), an FDB entry in the bridge (MAC address → tunnel), and a neighbor entry in the tunnel (IP address → MAC address). The
+tunnel uses the last one to respond to ARP and NDP requests on the peer's behalf.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ _NEWNEIGH, _DELNEIGH, _GETNEIGH = 28, 29, 30
 _NDMSG = struct.Struct("=BxxxiHBB")  # family, interface, state, flags, type
 _AF_BRIDGE = 7
 _DST, _LLADDR = 1, 2
-_STATIC = 0x40 | 0x02  # NOARP, REACHABLE: never asked for, never aged; for the bridge it is not an address of its own
+_STATIC = 0x40 | 0x02  # NOARP, REACHABLE: never probed or aged, and not local to the bridge
 _PERMANENT = 0x80
 _SELF, _MASTER = 0x02, 0x04
 
 
 class ForwardingEntries(msgspec.Struct, frozen=True):
-    """`fdb`: MAC address → host; `neighbours`: IP address → MAC address."""
+    """Holds a tunnel's entries. `fdb` maps MAC addresses to hosts, and `neighbours` maps IP addresses to MAC addresses."""
 
     fdb: dict[str, str] = {}
     neighbours: dict[str, str] = {}
 
 
 def desired_entries(peers: Iterable[Peer]) -> ForwardingEntries:
-    """Containers' MAC addresses follow from the first of their IP addresses, as live.py gives them."""
+    """Compute the entries for the peers. As for local endpoints, the MAC address is derived from the first IP address, IPv4 first."""
     fdb, neighbours = {}, {}
     for peer in peers:
         if not peer.addresses:
@@ -49,7 +49,7 @@ def desired_entries(peers: Iterable[Peer]) -> ForwardingEntries:
 
 
 def add_messages(index: int, before: ForwardingEntries, after: ForwardingEntries) -> list[Message]:
-    """What is new or different, for the tunnel `index`. Idempotent."""
+    """Return idempotent messages that add new and changed entries to the tunnel with this `index`."""
     fdb = (_new_fdb_entry(index, mac, host) for mac, host in after.fdb.items() if before.fdb.get(mac) != host)
     neighbours = (
         _new_neighbor(index, ip, mac) for ip, mac in after.neighbours.items() if before.neighbours.get(ip) != mac
@@ -58,7 +58,7 @@ def add_messages(index: int, before: ForwardingEntries, after: ForwardingEntries
 
 
 def delete_messages(index: int, before: ForwardingEntries, after: ForwardingEntries) -> list[Message]:
-    """What is gone. Parts of it may be gone already."""
+    """Return messages that delete obsolete entries. Some of those may already be missing."""
     return [
         *(m for mac in before.fdb.keys() - after.fdb.keys() for m in _delete_fdb_entry(index, mac)),
         *(delete_neighbor(index, ip) for ip in before.neighbours.keys() - after.neighbours.keys()),
@@ -66,8 +66,11 @@ def delete_messages(index: int, before: ForwardingEntries, after: ForwardingEntr
 
 
 def read_entries(sock: NetlinkSocket, index: int) -> ForwardingEntries:
-    """What the tunnel has now. A station that only one of tunnel and bridge knows is shown with the host "" or not at all, so
-    that it differs from any that is wanted."""
+    """Read the tunnel's current entries.
+
+    A MAC address that only the tunnel has gets the host "", and one that only the bridge has is omitted. Neither matches a
+    desired entry.
+    """
     hosts: dict[str, str] = {}
     bridged = set()
     for flags, found in _dump_static_entries(sock, _AF_BRIDGE, index):
@@ -86,10 +89,10 @@ def read_entries(sock: NetlinkSocket, index: int) -> ForwardingEntries:
 
 
 def _dump_static_entries(sock: NetlinkSocket, family: int, index: int) -> Iterator[tuple[int, dict[int, bytes]]]:
-    """(flags, attributes) of the interface's entries that were made by hand."""
+    """Yield (flags, attributes) for the interface's static entries."""
     for payload in sock.dump(Message(_GETNEIGH, _NDMSG.pack(family, 0, 0, 0, 0))):
         _, interface, state, flags, _ = _NDMSG.unpack_from(payload)
-        # The kernel itself notes multicast addresses as neighbours that are never asked for.
+        # Skip the NOARP neighbor entries that the kernel creates for multicast addresses.
         if interface == index and state & (_STATIC | _PERMANENT if family == _AF_BRIDGE else _PERMANENT):
             yield flags, parse_attributes(payload[_NDMSG.size :])
 
@@ -115,7 +118,7 @@ def _new_neighbor(index: int, ip: str, mac: str) -> Message:
 
 
 def new_bridge_fdb_entry(port: int, mac: str) -> Message:
-    """Of the bridge: the MAC address is behind this port of it."""
+    """Build a static bridge FDB entry that maps the MAC address to this port."""
     body = _NDMSG.pack(_AF_BRIDGE, port, _STATIC, _MASTER, 0)
     return Message(_NEWNEIGH, body + attribute(_LLADDR, _pack_mac(mac)), CREATE | REPLACE)
 
@@ -125,7 +128,7 @@ def delete_neighbor(index: int, ip: str) -> Message:
     return Message(_DELNEIGH, body + attribute(_DST, _pack_ip(ip)))
 
 
-@lru_cache(1 << 14)  # nearly all peers are the same as the last time
+@lru_cache(1 << 14)  # most peers are unchanged between calls
 def _derive_mac(ip: str) -> str:
     return mac_from_ip(_pack_ip(ip))
 

@@ -1,6 +1,7 @@
-"""What connects the bridges of the cluster's networks on different nodes: which tunnel each has here, and what is in it.
+"""Determines each overlay network's VXLAN tunnel and forwarding entries on this node.
 
-All of it follows from the peers that the control plane tells. Until it has told them, what an earlier daemon programmed stays.
+Both are derived from the peers that the control plane sends. Until the first set arrives, the state left by a previous daemon is
+kept.
 """
 
 from __future__ import annotations
@@ -30,14 +31,14 @@ log = structlog.get_logger()
 
 
 class OverlayState(msgspec.Struct, frozen=True):
-    """What a network has on this node, or should have. Without a tunnel nothing is in it."""
+    """Describes a network's desired or applied tunnel and its entries."""
 
     tunnel: VxlanSpec | None
     entries: ForwardingEntries = ForwardingEntries()
 
 
 class Overlays:
-    """`connect` and `disconnect` are called under the network's lock."""
+    """Maintains the tunnels of overlay networks. Callers of `connect` and `disconnect` must hold the network's lock."""
 
     def __init__(
         self, mark: str, threads: NamespaceThreads, secure: WireGuardTunnel, here: Callable[[], LocalNodeInfo]
@@ -48,10 +49,10 @@ class Overlays:
         self._local_node = here
         self._peers: dict[str, list[Peer]] | None = None
         self._applied: dict[str, OverlayState] = {}
-        self._other_family_nodes: set[str] = set()  # nodes that are reached on encrypted networks only
+        self._other_family_nodes: set[str] = set()  # other IP version; reachable only on encrypted networks
 
     def set_peers(self, peers: Sequence[Peer]) -> None:
-        """The full set."""
+        """Store the full set of peers."""
         self._peers = {}
         for peer in peers:
             self._peers.setdefault(peer.network_id, []).append(peer)
@@ -59,15 +60,15 @@ class Overlays:
         self._wireguard.set_peers(peers)
 
     async def prune_wireguard(self) -> None:
-        """All that are realised have been connected with what was learned."""
+        """Remove unused WireGuard state. Call this after every network that is set up has been connected with the current peers."""
         await self._wireguard.prune()
 
     def has_received_peers(self) -> bool:
-        """Whether the control plane has told the peers since the daemon's start."""
+        """Return whether the control plane has sent peers since the daemon started."""
         return self._peers is not None
 
     def node_addresses(self, network: LiveNetwork) -> tuple[Interface, ...] | None:
-        """This node's own addresses on the network; None while they are not known."""
+        """Return this node's addresses on the network, or None if no peers have been received yet."""
         if self._peers is None:
             return None
         lengths = {subnet.version: subnet.prefixlen for subnet in network.subnets}
@@ -78,21 +79,21 @@ class Overlays:
         )
 
     def data_paths(self) -> frozenset[tuple[str, int]]:
-        """(address, UDP port) where nodes take in the cluster's networks, this one among them."""
+        """Return the (address, UDP port) on which each node, including this one, receives overlay traffic."""
         everyone = [peer for peers in (self._peers or {}).values() for peer in peers]
         own = {(self._local_node().data_path, peer.port) for peer in everyone[:1] if self._local_node().data_path}
         return frozenset(own | {(peer.host, peer.port) for peer in everyone})
 
     def nodes_preserving_client_ip(self) -> frozenset[str]:
-        """Ids of the nodes whose tasks see the clients of published ports as they are."""
+        """Return the IDs of the nodes whose tasks can see the real client IP on published ports."""
         return frozenset(peer.node_id for peers in (self._peers or {}).values() for peer in peers if peer.shows_clients)
 
     def peer_addresses(self) -> set[str]:
-        """All that anybody has on networks of the cluster, as far as it was told."""
+        """Return the addresses of all known peers on all cluster networks."""
         return {address for peers in (self._peers or {}).values() for peer in peers for address in peer.addresses}
 
     async def compute_mtu(self, network: LiveNetwork) -> int:
-        """What fits through the tunnel, or what a user chose: on encrypted networks only as far as it fits."""
+        """Return the user's MTU, or else the largest that fits the tunnel. On encrypted networks, the user's MTU is capped to fit."""
         local = self._local_node().data_path
         chosen = configured_mtu(network.model.spec.options)
         if not network.cluster or not local or (chosen and not network.encrypted):
@@ -105,7 +106,7 @@ class Overlays:
         return min(fits, network.options.mtu) if chosen else fits
 
     async def connect(self, network: LiveNetwork) -> None:
-        """Bring the network's tunnel to what is known. The bridge is there. Idempotent."""
+        """Sync the network's tunnel to the current peers. The bridge must exist. Idempotent."""
         if network.encrypted:
             self._wireguard.retain(network)
         if self._peers is None:
@@ -118,7 +119,7 @@ class Overlays:
         wanted = await self._threads.run(partial(self.desired_state, network))
         if shown == wanted:
             return
-        self._applied.pop(network.id, None)  # not known until it is done
+        self._applied.pop(network.id, None)  # the state is unknown until the update succeeds
         if wanted.tunnel is None:
             await self._threads.run(partial(tunnels.remove, tunnel_name(network)))
         else:
@@ -127,7 +128,7 @@ class Overlays:
         self._applied[network.id] = wanted
 
     def desired_state(self, network: LiveNetwork) -> OverlayState:
-        """What the network should have here by what is known."""
+        """Compute the network's desired tunnel and entries from the current peers."""
         peers = self._network_peers(network, own=False)
         if self._other_family_nodes and not network.encrypted:
             peers = [peer for peer in peers if peer.node_id not in self._other_family_nodes]
@@ -137,11 +138,11 @@ class Overlays:
         )
 
     def invalidate(self, network: LiveNetwork) -> None:
-        """Somebody may have changed it: `connect` will look."""
+        """Discard the cached state, so that the next `connect` reads it from the kernel."""
         self._applied.pop(network.id, None)
 
     async def disconnect(self, network: LiveNetwork) -> None:
-        """Idempotent."""
+        """Remove the network's tunnel. Idempotent."""
         self._applied.pop(network.id, None)
         if network.cluster:
             await self._threads.run(partial(tunnels.remove, tunnel_name(network)))
@@ -153,7 +154,7 @@ class Overlays:
         return [peer for peer in (self._peers or {}).get(network.id, ()) if (peer.node_id == here) == own]
 
     def _track_other_family_nodes(self, peers: Sequence[Peer]) -> None:
-        """Notice nodes on hosts of another IP version than this one's: no tunnel leads to both. Each is told of once."""
+        """Track the nodes whose data path uses the other IP version, and warn once about each. One tunnel cannot serve both versions."""
         local = self._local_node().data_path
         six = ":" in local
         foreign = {peer.node_id for peer in peers if (":" in peer.host) != six} if local else set()
@@ -167,7 +168,7 @@ class Overlays:
     def _build_tunnel_spec(
         self, network: LiveNetwork, peers: list[Peer], shown: OverlayState | None
     ) -> VxlanSpec | None:
-        """None where nobody is to be reached. A tunnel whose last peer has gone stays."""
+        """Return the tunnel spec, or None if there are no remote peers. An existing tunnel is kept after its last peer leaves."""
         local = self._local_node().data_path
         if not local:
             return None
@@ -187,5 +188,4 @@ class Overlays:
 
 
 def tunnel_name(network: LiveNetwork) -> str:
-    """The name of the network's tunnel."""
     return f"vx-{network.id[:12]}"

@@ -1,7 +1,4 @@
-"""Tunnels in the kernel: one VXLAN device on the bridge of each of the cluster's networks that reaches other nodes.
-
-Blocking: for pool threads. What goes into a tunnel is in forwarding.py; which tunnels there are is overlays.py's.
-"""
+"""Creates and updates the VXLAN device on an overlay network's bridge. All calls block and must run in a pool thread."""
 
 from __future__ import annotations
 
@@ -16,12 +13,15 @@ from worker.network.kernel.netlink import NetlinkSocket
 from worker.network.overlay import forwarding
 from worker.network.overlay.forwarding import ForwardingEntries
 
-VXLAN_OVERHEAD = {4: 50, 6: 70}  # bytes that a packet grows by, by the IP version between the hosts
+VXLAN_OVERHEAD = {4: 50, 6: 70}  # bytes per packet, by underlay IP version
 
 
 class VxlanSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """`bridge` is an index, `local` the address at which this node takes packets in, at the UDP port `port`. A tunnel that goes through
-    a device of its own (`link`, an index) has that device's address. With neither, the route to each peer selects the source address."""
+    """Specifies a VXLAN device. `bridge` and `link` are interface indexes. This node receives on address `local` and UDP `port`.
+
+    A tunnel bound to a `link` uses that device's address. With neither `local` nor `link`, the route to each peer selects the
+    source address.
+    """
 
     interface: str
     bridge: int
@@ -30,7 +30,7 @@ class VxlanSpec(msgspec.Struct, frozen=True, kw_only=True):
     mtu: int
     local: str = ""
     link: int = 0
-    alias: str = ""  # says whose it is
+    alias: str = ""  # identifies the owner
 
 
 def select_source_address(advertised: str) -> str:
@@ -46,8 +46,10 @@ def select_source_address(advertised: str) -> str:
 
 
 def sync_tunnel(tunnel: VxlanSpec, before: ForwardingEntries | None, after: ForwardingEntries) -> None:
-    """Make the tunnel, or take over the one that is there, and bring its entries to `after`. `before` is what an earlier call
-    brought it to; None where that is not known. Raises Conflict where another device has its number."""
+    """Create or adopt the tunnel and sync its entries to `after`.
+
+    `before` holds the entries applied by the previous call, or None if unknown. Raises Conflict if another device uses the VNI.
+    """
     with NetlinkSocket() as sock:
         if before is None or not (index := _find_index(sock, tunnel)):
             index = _ensure_device(sock, tunnel)
@@ -57,12 +59,12 @@ def sync_tunnel(tunnel: VxlanSpec, before: ForwardingEntries | None, after: Forw
 
 
 def remove(interface: str) -> None:
-    """Idempotent."""
+    """Delete the tunnel if it exists."""
     links.remove_link(interface)
 
 
 def _find_index(sock: NetlinkSocket, tunnel: VxlanSpec) -> int:
-    """Its index; 0 where it is missing, or another one has its name."""
+    """Return the tunnel's index, or 0 if it is missing or the device with its name has different settings."""
     index, *kind = rtnl.get_vxlan(sock, tunnel.interface) or (0,)
     return index if kind == [tunnel.vni, tunnel.port, tunnel.local, tunnel.link] else 0
 

@@ -1,7 +1,7 @@
-"""The embedded resolver: a process of its own that answers at 127.0.0.11 in every sandbox that is on a network with names.
+"""Implements the embedded DNS resolver, a separate process that serves 127.0.0.11 in every sandbox whose networks have DNS.
 
-It outlives the daemon, as monitors of containers do, so that names go on while a daemon is stopped, killed or upgraded. One per
-daemon, started with the first sandbox that wants names, gone with the last. It knows what the daemon tells it (control.py) and
-nothing else; its sockets are made by the daemon in the sandboxes and handed over. To stay small it uses a few modules of the
-standard library only, and imports nothing but what is in this folder: about 9 MB.
+Like a container monitor, it outlives the daemon, so DNS keeps working while the daemon is stopped, killed or upgraded. Each
+daemon has one resolver, which starts with the first sandbox that needs it and exits after the last. All of its state comes from
+the daemon (worker/network/resolver/control.py), which also opens the sockets in each sandbox and hands them over. To stay at
+about 9 MB, it imports only this package and a few standard library modules.
 """

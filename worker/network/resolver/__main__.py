@@ -1,6 +1,7 @@
-"""`python -m worker.network.resolver FOLDER`: the resolver. Its listening socket is standard input; FOLDER has the sandboxes' pins.
+"""Starts the resolver: `python -m worker.network.resolver DIRECTORY`.
 
-It leaves the process that starts it at once, so that nobody has to wait for its end.
+Standard input is the listening control socket, and DIRECTORY holds the pinned sandbox namespaces. The process daemonizes
+immediately, so its parent does not have to reap it later.
 """
 
 from __future__ import annotations

@@ -1,17 +1,21 @@
-"""The daemon's line to its resolver. There is one daemon at a time: one that comes anew replaces the one before.
+"""Implements the resolver's end of the control connection. A new daemon connection replaces the previous one.
 
-    daemon → resolver                          resolver → daemon, at the start of a line
-      names    network, kind, changed            hello    version, clients: {id: ready addresses}
-      begin, commit: the names in between are all
-      serve    id, zones, upstreams, links,    resolver → daemon
-               3 files: UDP, TCP, namespace      use      id, vips: make them reachable there, then say ready
-      change   id, zones, upstreams, links       synced   number, sums (where they were asked for)
+    daemon → resolver
+      names    network, kind, changed
+      begin    the `names` messages up to `commit` replace all records
+      commit
+      serve    id, zones, upstreams, links, and 3 descriptors: UDP, TCP, namespace
+      change   id, zones, upstreams, links
       stop     id
       ready    id, vips
-      sync     number: tell when all before is done; sums: and what the names add up to
+      sync     number, sums: reply with `synced` once all earlier messages are processed
       end
+    resolver → daemon
+      hello    version, clients: {id: reachable VIPs}; the first message
+      use      id, vips: make the VIPs reachable in the sandbox, then reply with `ready`
+      synced   number, sums: checksums, if requested
 
-Without a daemon it serves on, and looks now and then which sandboxes are still there.
+Without a daemon, the resolver keeps serving and periodically drops the sandboxes that no longer exist.
 """
 
 from __future__ import annotations
@@ -25,12 +29,12 @@ from worker.network.resolver.loop import READABLE, WRITABLE, EventLoop
 from worker.network.resolver.names import RecordStore
 from worker.network.resolver.server import DnsServer, SandboxClient
 
-PRUNE_INTERVAL = 5.0  # seconds between looks for sandboxes that are gone while there is no daemon
-IDLE_EXIT_TIMEOUT = 10.0  # seconds without daemon and sandboxes after which it ends
+PRUNE_INTERVAL = 5.0  # seconds between scans for deleted sandboxes while no daemon is connected
+IDLE_EXIT_TIMEOUT = 10.0  # exit after this many seconds without a daemon or sandboxes
 
 
 class ControlServer:
-    """`listener` is where daemons come; `pins`: the folder in which each sandbox has its namespace pinned."""
+    """Accepts daemon connections on `listener` and applies their messages. `pins` is the directory of pinned sandbox namespaces."""
 
     def __init__(self, loop: EventLoop, listener: socket.socket, pins: str) -> None:
         self._loop, self._listener, self._namespaces_dir = loop, listener, pins
@@ -127,7 +131,7 @@ class ControlServer:
             try:
                 self._outgoing = self._outgoing[self._connection.send(self._outgoing) :]
             except BrokenPipeError:
-                return  # reading finds the end
+                return  # the reader will see EOF
         if self._outgoing:
             self._loop.watch(self._connection.fileno(), self._flush_and_receive, READABLE | WRITABLE)
         else:
@@ -139,7 +143,7 @@ class ControlServer:
             self._receive()
 
     def _prune_sandboxes(self) -> None:
-        """While no daemon does it: let go of sandboxes that are gone, and end after the last."""
+        """While no daemon is connected, drop deleted sandboxes and exit after the last one."""
         if self._connection is None:
             for id in [id for id in self._server.clients if not os.path.exists(f"{self._namespaces_dir}/{id}")]:
                 self._server.remove_sandbox(id)

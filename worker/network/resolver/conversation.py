@@ -1,4 +1,4 @@
-"""One TCP connection of a client: questions with their length before them, answered in order."""
+"""Serves DNS over one TCP connection: length-prefixed queries, handled in order."""
 
 from __future__ import annotations
 
@@ -7,12 +7,15 @@ from collections.abc import Callable
 
 from worker.network.resolver.loop import READABLE, WRITABLE, EventLoop
 
-IDLE_TIMEOUT = 10.0  # seconds that it may be silent
+IDLE_TIMEOUT = 10.0  # seconds
 READ_SIZE = 1 << 16
 
 
 class DnsTcpConnection:
-    """`ask` gets a question and what to call with its answer; `over` is called at the end, unless it is cancelled."""
+    """Serves one TCP client.
+
+    `ask` receives each query and a callback for the response. `over` is called when the connection closes, except after `cancel`.
+    """
 
     def __init__(
         self,
@@ -51,7 +54,7 @@ class DnsTcpConnection:
         self._dispatch_next()
 
     def _dispatch_next(self) -> None:
-        """Ask the next question, if it is whole and the last one is answered."""
+        """Dispatch the next query if it is complete and the previous response has been sent."""
         size = int.from_bytes(self._read_buffer[:2], "big")
         if self._query_pending or self._write_buffer or len(self._read_buffer) < 2 + size or len(self._read_buffer) < 2:
             return
@@ -61,7 +64,7 @@ class DnsTcpConnection:
 
     def _reply(self, answer: bytes) -> None:
         if self._socket.fileno() < 0:
-            return  # it ended meanwhile
+            return  # closed in the meantime
         self._query_pending = False
         self._timer.cancel()
         self._timer = self._loop.call_later(IDLE_TIMEOUT, self._close)

@@ -1,7 +1,7 @@
-"""Passing a question that is not ours on to upstream servers in turn, and the answer back.
+"""Forwards queries for external names to the upstream servers, trying each in turn.
 
-The client's transport is kept: a cut answer by UDP goes back cut, and the client asks again by TCP. Every question has a
-socket and a port of its own.
+The client's transport is preserved: a truncated UDP response is passed back as is, and the client retries over TCP. Each query
+uses its own socket and source port.
 """
 
 from __future__ import annotations
@@ -15,15 +15,18 @@ from functools import cache
 from worker.network.resolver import wire
 from worker.network.resolver.loop import READABLE, WRITABLE, EventLoop
 
-UPSTREAM_TIMEOUT = 2.0  # seconds for one server to answer: the usual client gives up after five
+UPSTREAM_TIMEOUT = 2.0  # seconds per server; a typical client gives up after 5
 ATTEMPTS_PER_SERVER = 2
 _RETRYABLE_RCODES = (wire.SERVFAIL, wire.NOTIMP, wire.REFUSED)
 _NEWNET = 0x40000000
 
 
 class Upstreams:
-    """A sandbox's servers: (address, at home). `at home` is asked from the host's namespace (its own loopback), all others from
-    the sandbox's, which `namespace` is an open file of. The one that answered last is asked first."""
+    """Holds a sandbox's upstream servers as (address, use host namespace). The server that last responded is tried first.
+
+    Servers on the host's loopback are queried from the host's namespace. All others are queried from the sandbox's, whose
+    descriptor is `namespace`.
+    """
 
     def __init__(self, servers: list[tuple[str, bool]], namespace: int) -> None:
         self._servers = servers
@@ -39,7 +42,7 @@ class Upstreams:
         self._servers = sorted(self._servers, key=lambda other: other != server)
 
     def open(self, server: tuple[str, bool], *, udp: bool) -> socket.socket:
-        """A socket on its way to the server. Raises OSError."""
+        """Start a non-blocking connection to the server and return the socket. Raises OSError."""
         address, at_home = server
         if at_home:
             return _start_connection(address, udp=udp)
@@ -48,7 +51,7 @@ class Upstreams:
 
 
 class ForwardedQuery:
-    """One question under way. `done` gets the answer, None where no server gives one; never while `begin` runs."""
+    """Forwards one query. `done` receives the response, or None if no server responds. It is never called from within `start`."""
 
     def __init__(
         self, loop: EventLoop, upstreams: Upstreams, query: bytes, done: Callable[[bytes | None], None], *, udp: bool
@@ -80,7 +83,7 @@ class ForwardedQuery:
         self._finish(self._last_error_response)
 
     def _send(self) -> None:
-        """The connection is made, or refused."""
+        """Send the query once the connection attempt has completed or failed."""
         sock = self._socket
         assert sock is not None
         data = self._query if self._udp else len(self._query).to_bytes(2, "big") + self._query
@@ -150,7 +153,7 @@ def _start_connection(address: str, *, udp: bool) -> socket.socket:
 
 @contextmanager
 def enter_namespace(namespace: int) -> Iterator[None]:
-    """In another network namespace for a moment, which is an open file: the process has one thread. Raises OSError."""
+    """Temporarily switch this single-threaded process to the network namespace with this descriptor. Raises OSError."""
     enter, home = _load_setns(), _host_namespace_fd()
     if enter(namespace, _NEWNET):
         raise OSError("the namespace cannot be entered")
@@ -158,12 +161,12 @@ def enter_namespace(namespace: int) -> Iterator[None]:
         yield
     finally:
         if enter(home, _NEWNET):
-            os._exit(70)  # lost in a container's namespace it must not serve anyone
+            os._exit(70)  # must not keep serving from a container's namespace
 
 
 @cache
 def _load_setns() -> Callable[[int, int], int]:
-    import ctypes  # half a megabyte that is only needed where questions go outside
+    import ctypes  # costs 0.5 MB and is needed only for forwarding
 
     return ctypes.CDLL(None).setns
 

@@ -1,6 +1,6 @@
-"""How the daemon and its resolver talk: JSON with its length before it, over a stream socket that also carries open files.
+"""Frames control messages between the daemon and the resolver: length-prefixed JSON on a stream socket that also passes descriptors.
 
-Both sides use this module, so that it imports nothing that the resolver does not need.
+Both sides import this module, so it must not import anything that the resolver does not need.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ import socket
 from collections.abc import Iterator
 from typing import Any
 
-PROTOCOL_VERSION = 2  # of the messages: a daemon replaces a resolver of another one
+PROTOCOL_VERSION = 2  # the daemon replaces a resolver with a different version
 MAX_MESSAGE_SIZE = 256 << 20
 _LENGTH_PREFIX_SIZE = 4
-_MAX_FDS_PER_READ = 64  # that one read takes
+_MAX_FDS_PER_READ = 64
 _READ_SIZE = 1 << 16
 
 Message = dict[str, Any]
@@ -26,21 +26,21 @@ def encode_frame(message: Message) -> bytes:
 
 
 class FrameReader:
-    """Bytes and files that came, until they are whole messages."""
+    """Buffers received bytes and file descriptors until they form complete messages."""
 
     def __init__(self) -> None:
         self._data = bytearray()
         self.files: list[int] = []
 
     def read(self, sock: socket.socket) -> bool:
-        """Take what is there; False at the end of the stream. Raises BlockingIOError, OSError."""
+        """Read the available data. Return False at EOF. Raises BlockingIOError or OSError."""
         data, files, _, _ = socket.recv_fds(sock, _READ_SIZE, _MAX_FDS_PER_READ)
         self.files += files
         self._data += data
         return bool(data)
 
     def messages(self) -> Iterator[Message]:
-        """Those that are whole. Raises ValueError where the stream makes no sense."""
+        """Yield the complete messages. Raises ValueError if the stream is malformed."""
         while len(self._data) >= _LENGTH_PREFIX_SIZE:
             size = int.from_bytes(self._data[:_LENGTH_PREFIX_SIZE], "big")
             if size > MAX_MESSAGE_SIZE:
@@ -52,7 +52,7 @@ class FrameReader:
             yield message
 
     def pop_fds(self, count: int) -> list[int]:
-        """The files of a message that says it came with so many: they arrive with its first byte."""
+        """Remove and return the `count` descriptors of a message. They arrive with its first byte."""
         taken, self.files = self.files[:count], self.files[count:]
         return taken
 

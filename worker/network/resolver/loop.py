@@ -1,4 +1,4 @@
-"""An event loop of one page: asyncio takes ten times its memory."""
+"""Provides a minimal epoll event loop, because asyncio needs ten times as much memory."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ READABLE, WRITABLE = select.EPOLLIN, select.EPOLLOUT
 
 
 class Timer:
-    """What `Loop.later` returns."""
+    """Represents a callback scheduled with `EventLoop.call_later`."""
 
     __slots__ = ("call", "when")
 
@@ -26,7 +26,7 @@ class Timer:
 
 
 class EventLoop:
-    """Calls back when files are ready and when times have come, until `end`."""
+    """Runs callbacks for ready file descriptors and expired timers until `stop` is called."""
 
     def __init__(self) -> None:
         self._epoll = select.epoll()
@@ -35,7 +35,7 @@ class EventLoop:
         self._stopped = False
 
     def watch(self, file: int, call: Callable[[], None], events: int = READABLE) -> None:
-        """Also for a file that is watched already."""
+        """Set the callback and events for a descriptor, replacing any earlier registration."""
         if file in self._callbacks:
             self._epoll.modify(file, events)
         else:
@@ -43,7 +43,7 @@ class EventLoop:
         self._callbacks[file] = call
 
     def unwatch(self, file: int) -> None:
-        """Before the file is closed. Idempotent."""
+        """Unregister a descriptor. Call this before closing it. Idempotent."""
         if self._callbacks.pop(file, None) is not None:
             self._epoll.unregister(file)
 
@@ -65,7 +65,7 @@ class EventLoop:
                     due()
 
     def _poll_timeout(self) -> float:
-        """Seconds until the next timer; for ever where there is none."""
+        """Return the seconds until the next timer, or -1 to wait indefinitely."""
         while self._timers and self._timers[0].call is None:
             heapq.heappop(self._timers)
         return max(0.0, self._timers[0].when - time.monotonic()) if self._timers else -1

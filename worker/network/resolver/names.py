@@ -1,7 +1,7 @@
-"""What the resolver knows: names by network, as the daemon told them. Pure.
+"""Stores the DNS records that the daemon sends to the resolver. It performs no I/O.
 
-Of each network there are four maps: `names` (name → addresses), `owners` (address → name), `targets` (name of a service's
-port, as SRV asks for it → [port, name] of each task) and `vips` (service address → service).
+Each network has four maps: `names` (name → addresses), `owners` (address → name), `targets` (SRV name → [port, name] of each
+task) and `vips` (VIP → service).
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ RecordsByNetwork = dict[str, dict[str, dict[str, Any]]]  # network → kind → 
 
 
 class Zone:
-    """A network as one sandbox sees it: `subnets` are (address, prefix length)."""
+    """Represents a network that a sandbox is attached to. `subnets` are (address, prefix length)."""
 
     __slots__ = ("_subnets", "id", "name", "suffix")
 
@@ -39,7 +39,7 @@ class RecordStore:
         self._staged: RecordsByNetwork | None = None
 
     def begin_replace(self) -> None:
-        """From now on changes build another set, which counts with `commit`."""
+        """Start a new record set. Subsequent changes go into it, and `commit_replace` makes it current."""
         self._staged = {}
 
     def commit_replace(self) -> None:
@@ -47,7 +47,7 @@ class RecordStore:
             self._networks, self._staged = self._staged, None
 
     def apply_changes(self, network: str, kind: str, changed: dict[str, Any]) -> None:
-        """Values by key; None for what is gone."""
+        """Apply changed values by key. None deletes the key."""
         networks = self._networks if self._staged is None else self._staged
         known = networks.setdefault(network, {kind: {} for kind in RECORD_KINDS})[kind]
         for key, value in changed.items():
@@ -57,16 +57,16 @@ class RecordStore:
                 known[key] = value
 
     def checksums(self) -> dict[str, int]:
-        """What each network's names add up to."""
+        """Return the checksum of each network's records."""
         return {network: checksum(kinds) for network, kinds in self._networks.items() if any(kinds.values())}
 
     def is_vip(self, address: str, zones: Sequence[Zone]) -> bool:
         return any(address in self._records(zone, "vips") for zone in zones)
 
     def resolve(self, name: str, zones: Sequence[Zone]) -> list[str] | None:
-        """The addresses of a lower-case name on any of the networks; None where nobody has it.
+        """Return the addresses of a lowercase name in all zones, or None if it is unknown.
 
-        "name.network" asks on that network only.
+        "name.network" restricts the lookup to that network.
         """
         found: list[str] | None = None
         for zone in zones:
@@ -78,11 +78,11 @@ class RecordStore:
         return found
 
     def task_addresses(self, name: str, zones: Sequence[Zone]) -> list[str]:
-        """The addresses of the ready tasks of the service that has the name."""
+        """Return the addresses of the service's ready tasks."""
         return self.resolve("tasks." + name, zones) or []
 
     def srv_targets(self, name: str, zones: Sequence[Zone]) -> list[tuple[int, str]] | None:
-        """(port, name) of the tasks behind a port of a service, such as "_http._tcp.web"."""
+        """Return (port, task name) for each target of an SRV name such as "_http._tcp.web"."""
         for zone in zones:
             for candidate in _lookup_candidates(name, zone):
                 if (found := self._records(zone, "targets").get(candidate)) is not None:
@@ -96,7 +96,7 @@ class RecordStore:
         return None
 
     def is_reserved_name(self, name: str, zones: Sequence[Zone]) -> bool:
-        """Whether nobody else can have the name: what only services have, of one that is known; and "tasks." of any."""
+        """Return whether the name must not be forwarded: any tasks.NAME, or a slot or SRV name under a known service."""
         for zone in zones:
             for candidate in _lookup_candidates(name, zone):
                 first, _, rest = candidate.partition(".")
@@ -116,12 +116,12 @@ class RecordStore:
 
 
 def checksum(kinds: dict[str, dict[str, Any]]) -> int:
-    """The same on both sides where they know the same."""
+    """Return a checksum of one network's records that is comparable between the daemon and the resolver."""
     return crc32(json.dumps({kind: known for kind, known in kinds.items() if known}, sort_keys=True).encode())
 
 
 def _lookup_candidates(name: str, zone: Zone) -> tuple[str, ...]:
-    """The name, and what it is inside the network whose name it ends with."""
+    """Return the name and, if it has the network's name as a suffix, also the name without that suffix."""
     return (name, name[: -len(zone.suffix)]) if name.endswith(zone.suffix) else (name,)
 
 

@@ -1,7 +1,7 @@
-"""Serving the sandboxes: questions by UDP and TCP, answered from names.py, or passed on (forward.py).
+"""Serves DNS queries from sandboxes over UDP and TCP, either from local records or by forwarding them.
 
-A service's address is handed out once the sandbox can reach it: the daemon is asked to see to that, the first time. Where
-it does not answer, the addresses of the service's tasks do instead.
+A VIP is returned only once the sandbox can reach it, so the first lookup waits for the daemon to program it. If the daemon does
+not respond, the addresses of the service's tasks are returned instead.
 """
 
 from __future__ import annotations
@@ -20,19 +20,22 @@ from worker.network.resolver.loop import EventLoop
 from worker.network.resolver.names import RecordStore, Zone
 from worker.network.resolver.wire import MalformedQuery, Query, Record
 
-TTL = 2  # seconds: containers and tasks come and go
-UDP_BATCH_SIZE = 64  # datagrams of one sandbox before the loop looks at others
-MAX_FORWARDED_QUERIES = 128  # of one sandbox under way; more are answered with SERVFAIL
-MAX_TCP_CONNECTIONS = 32  # TCP connections of one sandbox
-MAX_RECORDS = 1000  # addresses in one answer: what fits a TCP message
-VIP_SETUP_TIMEOUT = 1.0  # seconds that the daemon may take to make a service's address reachable
+TTL = 2  # seconds; short, because containers and tasks change often
+UDP_BATCH_SIZE = 64  # datagrams read from one sandbox before serving others
+MAX_FORWARDED_QUERIES = 128  # per sandbox; further queries get SERVFAIL
+MAX_TCP_CONNECTIONS = 32  # per sandbox
+MAX_RECORDS = 1000  # per response; this many fit in a TCP message
+VIP_SETUP_TIMEOUT = 1.0  # seconds to wait for the daemon to program a VIP
 
 Reply = Callable[[bytes], None]
 
 
 class SandboxClient:
-    """One sandbox: its sockets, its namespace (an open file), its networks and servers. `links`: names that it alone has for others, as
-    (network, name) by alias. `ready`: the services' addresses that it reaches. `work`: what is under way for it."""
+    """Holds one sandbox's sockets, namespace descriptor, zones and upstream servers.
+
+    `links` maps its private aliases to (zone, name). `reachable_vips` are the VIPs programmed in its namespace. `forwards` are
+    its queries in flight.
+    """
 
     def __init__(self, id: str, udp: socket.socket, tcp: socket.socket, namespace: int) -> None:
         self.id, self.udp, self.tcp, self.namespace = id, udp, tcp, namespace
@@ -64,8 +67,11 @@ class SandboxClient:
 
 
 class DnsServer:
-    """`ask` has the daemon make service addresses reachable for a sandbox; it says False where there is no daemon. Then, sooner
-    or later, `made_ready` is called."""
+    """Serves DNS for all sandboxes.
+
+    `ask` requests that the daemon make VIPs reachable from a sandbox, and returns False if no daemon is connected. The daemon's
+    response results in a call to `mark_vips_reachable`.
+    """
 
     def __init__(self, loop: EventLoop, names: RecordStore, ask: Callable[[str, list[str]], bool]) -> None:
         self._loop, self._names, self._request_vips = loop, names, ask
@@ -79,7 +85,7 @@ class DnsServer:
         self._loop.watch(client.tcp.fileno(), lambda: self._accept(client))
 
     def remove_sandbox(self, id: str) -> None:
-        """Idempotent."""
+        """Stop serving a sandbox and close its sockets. Idempotent."""
         self._vip_waiters.pop(id, None)
         if (client := self.clients.pop(id, None)) is not None:
             self._loop.unwatch(client.udp.fileno())
@@ -93,14 +99,14 @@ class DnsServer:
             go_on()
 
     def prune_vips(self) -> None:
-        """Some addresses lead to no service any more; one that gets such an address is another one."""
+        """Drop deleted VIPs from every sandbox's reachable set, because another service may reuse the address."""
         for client in self.clients.values():
             client.reachable_vips = {vip for vip in client.reachable_vips if self._names.is_vip(vip, client.zones)}
 
-    # -- questions
+    # -- queries
 
     def handle_query(self, client: SandboxClient, data: bytes, reply: Reply, *, udp: bool) -> None:
-        """Reply now or later; with nothing where nothing is to be said."""
+        """Handle a query and call `reply`, now or later. An empty reply means that no response is sent."""
         try:
             query = wire.parse_query(data)
         except MalformedQuery as error:
@@ -123,12 +129,12 @@ class DnsServer:
         self._forward(client, query, data, reply, udp=udp)
 
     def _resolve(self, client: SandboxClient, name: str) -> list[str] | None:
-        """The addresses of a name that any of its networks has, or one of its links."""
+        """Resolve a name through the sandbox's link aliases first, then through its networks."""
         linked = [self._names.resolve(target, [zone]) or [] for zone, target in client.links.get(name, ())]
         return [address for addresses in linked for address in addresses] or self._names.resolve(name, client.zones)
 
     def _non_address_response(self, client: SandboxClient, query: Query, *, udp: bool) -> bytes | None:
-        """The answer to what is no name of addresses, but ours; None for all else."""
+        """Respond to reverse lookups, SRV queries and reserved names. Return None if the query should be forwarded."""
         if (address := wire.parse_reverse_name(query.name)) is not None:
             if owner := self._names.reverse_lookup(address, client.zones):
                 records = [wire.ptr_record(owner)] if query.kind in (wire.PTR, wire.ANY) else []
@@ -155,7 +161,7 @@ class DnsServer:
         return wire.build_response(query, records, ttl=TTL, udp=udp, extra=extra)
 
     def _unreachable_vips(self, client: SandboxClient, addresses: Sequence[str]) -> list[str]:
-        """Those of the addresses that are services', and that the sandbox may not reach yet."""
+        """Return the addresses that are VIPs and are not yet programmed in the sandbox."""
         return [a for a in addresses if a not in client.reachable_vips and self._names.is_vip(a, client.zones)]
 
     def _reply_after_vip_setup(
@@ -163,7 +169,7 @@ class DnsServer:
     ) -> None:
         def finish() -> None:
             if timer.call is None:
-                return  # it went on already
+                return  # already replied
             timer.cancel()
             addresses = self._resolve(client, query.name) or []
             if self._unreachable_vips(client, addresses):
@@ -225,7 +231,7 @@ def _address_response(query: Query, addresses: Sequence[str], *, udp: bool) -> b
 
 
 def _send_datagram(client: SandboxClient, data: bytes, address: tuple[str, int]) -> None:
-    """A datagram that does not fit the buffer is lost, as on any network."""
+    """Send a datagram, dropping it if the socket buffer is full."""
     if data:
         with suppress(OSError):
             client.udp.sendto(data, address)

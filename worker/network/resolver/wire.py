@@ -1,6 +1,7 @@
-"""DNS messages by hand (RFC 1035, RFC 6891): reading a query, writing an answer. Pure, and safe against any bytes.
+"""Parses DNS queries and builds responses (RFC 1035, RFC 6891). It performs no I/O and is safe on untrusted input.
 
-Only what an embedded resolver needs: one question in, address or name records out. Everything else is passed on unread.
+It supports only what the embedded resolver needs: a single question, and A, AAAA, PTR and SRV records. Anything else is forwarded
+unparsed.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from collections.abc import Sequence
 
 A, PTR, AAAA, SRV, OPT, ANY = 1, 12, 28, 33, 41, 255
 NOERROR, FORMERR, SERVFAIL, NXDOMAIN, NOTIMP, REFUSED = 0, 1, 2, 3, 4, 5
-UDP_LIMIT = 512  # bytes, where the client names no other
+UDP_LIMIT = 512  # bytes, unless the client sets an EDNS size
 _EDNS_LIMIT = 1232
 _HEADER = struct.Struct(">6H")
 _QUESTION = struct.Struct(">HH")
@@ -23,7 +24,11 @@ Record = tuple[int, bytes]  # type, data
 
 
 class Query:
-    """A question: `name` in lower case without the last dot; `question` as it came; `limit` for answers by UDP."""
+    """Holds a parsed query.
+
+    `name` is lowercase and has no trailing dot, `question` is the raw question section, and `limit` is the maximum UDP response
+    size.
+    """
 
     __slots__ = ("edns", "flags", "id", "kind", "limit", "name", "question")
 
@@ -35,7 +40,7 @@ class Query:
 
 
 class MalformedQuery(Exception):
-    """Not a query that can be answered by more than `answer` (empty: by nothing)."""
+    """Signals an invalid query. `response` is the error response to send, or empty if the query must be dropped."""
 
     def __init__(self, answer: bytes) -> None:
         super().__init__("malformed DNS query")
@@ -43,12 +48,12 @@ class MalformedQuery(Exception):
 
 
 def parse_query(data: bytes) -> Query:
-    """Raises Malformed."""
+    """Parse a DNS query. Raises MalformedQuery."""
     if len(data) < _HEADER.size:
         raise MalformedQuery(b"")
     id, flags, questions, answers, authorities, additional = _HEADER.unpack_from(data)
     if flags & 0x8000:
-        raise MalformedQuery(b"")  # an answer: answering it could go on for ever
+        raise MalformedQuery(b"")  # replying to a response could cause an endless loop
     if flags & 0x7800:
         raise MalformedQuery(_error_response(id, flags, NOTIMP))
     if questions != 1 or answers or authorities:
@@ -74,9 +79,10 @@ def build_response(
     udp: bool,
     extra: Sequence[tuple[str, Record]] = (),
 ) -> bytes:
-    """An authoritative answer. `records` are about the question's name, `extra` (name, record) about others, as far as they fit.
+    """Build an authoritative response. `records` belong to the queried name, and `extra` holds additional (name, record) pairs.
 
-    What does not fit a datagram is left out and marked so: a client without TCP makes do with the rest.
+    Records that do not fit are omitted. If any of `records` is omitted, the TC flag is set, and a client without TCP can still
+    use the rest.
     """
     tail = b"\0" + _RECORD.pack(OPT, _EDNS_LIMIT, 0, 0) if query.edns else b""
     left = (query.limit if udp else 65535) - _HEADER.size - len(query.question) - len(tail)
@@ -95,7 +101,7 @@ def _encode_record(name: bytes, record: Record, ttl: int) -> bytes:
 
 
 def _take_fitting(records: Sequence[bytes], size: int) -> tuple[bytes, int]:
-    """The first of them that fit, and how many they are."""
+    """Return the leading records that fit in `size` bytes, concatenated, and their count."""
     taken, count = 0, 0
     for record in records:
         taken += len(record)
@@ -120,13 +126,13 @@ def srv_record(port: int, target: str) -> Record:
 
 
 def encode_name(name: str) -> bytes:
-    """A name uncompressed. Those that do not fit DNS are cut to what fits."""
+    """Encode a name without compression, truncating it to the DNS length limits."""
     labels = [label.encode("utf-8", "replace")[:63] for label in name.split(".") if label]
     return b"".join(bytes((len(label),)) + label for label in labels)[:254] + b"\0"
 
 
 def parse_reverse_name(name: str) -> str | None:
-    """ "2.0.17.172.in-addr.arpa" → "172.17.0.2"; None for every other name."""
+    """Convert "2.0.17.172.in-addr.arpa" to "172.17.0.2". Return None if the name is not a reverse lookup."""
     labels = name.split(".")
     try:
         if labels[-2:] == ["in-addr", "arpa"] and len(labels) == 6:
@@ -139,11 +145,11 @@ def parse_reverse_name(name: str) -> str | None:
 
 
 def is_response_to(query: bytes, response: bytes) -> bool:
-    """True where `response` answers `query`: same id, same question. Guards against forged and late packets."""
+    """Return whether `response` has the same ID and question as `query`. This rejects forged and late packets."""
     if len(response) < _HEADER.size or response[:2] != query[:2] or not response[2] & 0x80:
         return False
     if response[4:6] == b"\0\0":
-        return True  # errors may come without the question
+        return True  # error responses may omit the question
     try:
         _, end = _parse_name(query, _HEADER.size)
         _, other = _parse_name(response, _HEADER.size)
@@ -157,19 +163,19 @@ def rcode(response: bytes) -> int:
 
 
 def _parse_name(data: bytes, offset: int) -> tuple[str, int]:
-    """A name without compression, and where it ends. Raises ValueError, IndexError."""
+    """Parse an uncompressed name and return it with its end offset. Raises ValueError or IndexError."""
     labels, start = [], offset
     while length := data[offset]:
         if length > 63 or offset + length >= len(data) or offset + length - start > 253:
             raise ValueError("bad label")
         labels.append(data[offset + 1 : offset + 1 + length])
         offset += 1 + length
-    # A dot inside a label must not read as two labels.
+    # Escape dots, so that one label is not mistaken for two.
     return ".".join(label.decode("latin-1").lower().replace(".", "\\.") for label in labels), offset + 1
 
 
 def _edns_limit(data: bytes, offset: int) -> int:
-    """The answer size of an OPT record right behind the question, 0 where there is none."""
+    """Return the UDP size from the OPT record that directly follows the question, or 0 if there is none."""
     try:
         root, (kind, size, _, _) = data[offset], _RECORD.unpack_from(data, offset + 1)
     except (IndexError, struct.error):

@@ -1,1 +1,1 @@
-"""Network namespaces of containers, with their interfaces."""
+"""Manages sandboxes: the network namespaces of containers, with their interfaces, addresses and routes."""

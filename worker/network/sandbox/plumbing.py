@@ -1,6 +1,6 @@
-"""The kernel's side of sandboxes: veth pairs, addresses, routes. Blocking: for pool threads.
+"""Configures a sandbox's veth pairs, addresses and routes in the kernel. All calls block and must run in a pool thread.
 
-Nothing here decides or remembers: callers say what is to be, records.py says what was.
+This module is stateless. Callers supply the desired state, and worker/network/model/records.py persists it.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ _LOOPBACK_INDEX = 1  # index of lo in every namespace
 
 
 class InterfaceSpec(msgspec.Struct, frozen=True):
-    """An endpoint with what its network adds: the bridge's index, MTU, and whether its port is kept from the others.
+    """Combines an endpoint with its network's settings: the bridge index, the MTU and whether the bridge port is isolated.
 
-    With `macvlan`, the kernel's number of a mode, `bridge` is the parent's index.
+    If `macvlan` (the kernel's mode constant) is set, `bridge` is the index of the parent interface.
     """
 
     endpoint: Endpoint
@@ -40,7 +40,7 @@ class InterfaceSpec(msgspec.Struct, frozen=True):
 
 
 class DefaultRoute(msgspec.Struct, frozen=True):
-    """A default route: the interface inside the sandbox, and the gateway behind it."""
+    """Specifies a default route by its interface in the sandbox and its gateway."""
 
     interface: str
     gateway: Address
@@ -49,7 +49,7 @@ class DefaultRoute(msgspec.Struct, frozen=True):
 def open_sandbox(
     path: Path, wires: Sequence[InterfaceSpec], routes: Sequence[DefaultRoute], *, dns: bool, users: str = ""
 ) -> DnsSockets | None:
-    """Make and pin the namespace, wire it, and (with `dns`) open the resolver's sockets in it."""
+    """Create and pin the namespace and add its interfaces. If `dns` is set, also open and return the resolver's sockets."""
 
     def set_up_namespace() -> tuple[NetlinkSocket, DnsSockets | None]:
         sock = NetlinkSocket()
@@ -74,7 +74,7 @@ def attach(path: Path, wire: InterfaceSpec, routes: Sequence[DefaultRoute]) -> N
 
 
 def repair_interfaces(path: Path, wires: Sequence[InterfaceSpec], routes: Sequence[DefaultRoute]) -> None:
-    """Make of an open sandbox's interfaces what they should be. A pair of which one end is gone is made anew."""
+    """Restore the interfaces and routes of an open sandbox. A veth pair with a missing end is recreated."""
     with namespaces.run_in(path, NetlinkSocket) as inside, NetlinkSocket() as host:
         for wire in wires:
             endpoint = wire.endpoint
@@ -94,14 +94,14 @@ def repair_interfaces(path: Path, wires: Sequence[InterfaceSpec], routes: Sequen
 
 
 def detach(path: Path, endpoint: Endpoint, routes: Sequence[DefaultRoute]) -> None:
-    """Take an interface away and set the default routes among those that remain."""
+    """Remove an interface and set the default routes on the remaining ones."""
     remove(path, endpoint)
     with namespaces.run_in(path, NetlinkSocket) as sock:
         _set_default_routes(sock, routes)
 
 
 def remove(path: Path, endpoint: Endpoint) -> None:
-    """Remove an endpoint's interface, by its end on the host where it has one. Idempotent."""
+    """Delete an endpoint's interface, through its host end if it has one. Idempotent."""
     if endpoint.host_interface:
         remove_link(endpoint.host_interface)
     else:
@@ -109,12 +109,14 @@ def remove(path: Path, endpoint: Endpoint) -> None:
 
 
 def close_sandbox(path: Path, endpoints: Sequence[Endpoint]) -> None:
-    """Idempotent. The interfaces end with the namespace, in the kernel's own time: it collects many in one go, where a
-    deletion one by one takes 30 ms each. Taken down, they are out of the way until then: of the bridge, and on a macvlan network of the
-    next interface with the same MAC address."""
+    """Bring the interfaces down and unpin the namespace. Idempotent.
+
+    The kernel later deletes the interfaces in bulk with the namespace, whereas deleting them here would take 30 ms each. Once
+    down, they no longer affect the bridge or conflict with a new macvlan interface that has the same MAC address.
+    """
     _set_links_down(endpoint.host_interface for endpoint in endpoints)
     if alone := [endpoint.interface for endpoint in endpoints if not endpoint.host_interface]:
-        with suppress(OSError):  # it has no namespace, or none any more
+        with suppress(OSError):  # the namespace does not exist
             namespaces.run_in(path, partial(_set_links_down, alone))
     namespaces.remove(path)
 
@@ -183,7 +185,7 @@ def _configure_bridge_port(host: NetlinkSocket, port: int, wire: InterfaceSpec) 
 
 
 def _configure_interface(path: Path, inside: NetlinkSocket, endpoint: Endpoint) -> int:
-    """The interface's index."""
+    """Apply the endpoint's sysctls and addresses, bring its interface up and return the index."""
     index = _interface_index(inside, endpoint.interface)
     for name, value in endpoint.sysctls.items():
         file = name.replace("IFNAME", endpoint.interface)
@@ -195,7 +197,7 @@ def _configure_interface(path: Path, inside: NetlinkSocket, endpoint: Endpoint) 
 
 
 def _set_default_routes(inside: NetlinkSocket, routes: Sequence[DefaultRoute], known: Mapping[str, int] = {}) -> None:
-    """`known`: indices of interfaces that need not be asked for."""
+    """Set the default routes. `known` holds interface indexes that need no lookup."""
     for route in routes:
         inside.send(
             rtnl.replace_default_route(

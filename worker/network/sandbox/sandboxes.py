@@ -1,7 +1,7 @@
-"""Sandboxes: the life of each container's network namespace, from the wish to the last trace.
+"""Manages the lifecycle of each container's network namespace.
 
-The order is always: record on disk, then kernel; and back: kernel, then record. Names in DNS are the resolver's
-(resolver/server.py), networks the catalog's.
+For crash safety, setup writes the record before it changes the kernel, and teardown cleans up the kernel before it deletes the
+record.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ log = structlog.get_logger()
 
 
 class Sandboxes:
-    """All sandboxes of one node. Calls about one container must not overlap, but for `repair`; calls about different ones may."""
+    """Manages all sandboxes of a node. Except for `repair`, calls for the same container must not overlap."""
 
     def __init__(
         self,
@@ -64,14 +64,14 @@ class Sandboxes:
         self._etc = etc
         self._dns = resolving
         self._by_container: dict[str, SandboxRecord] = {}
-        self._ready: set[str] = set()  # those that are whole
+        self._ready: set[str] = set()  # sandboxes that are fully set up
         self._locks = KeyedLocks()
 
     def load(self) -> None:
-        """Take over what is on disk: addresses and ports are in use before anything new is given out."""
+        """Load the records from disk and reserve their addresses and ports. Call this before any new allocation."""
         for record in self._records.load_sandboxes():
             if not all(self._catalog.get(endpoint.network_id) for endpoint in record.endpoints):
-                self._records.remove_sandbox(record.id)  # of another root folder; recovery clears the rest
+                self._records.remove_sandbox(record.id)  # from another root directory; `recover` cleans up
                 continue
             self._by_container[record.id] = record
             for endpoint in record.endpoints:
@@ -83,7 +83,7 @@ class Sandboxes:
         return list(self._by_container.values())
 
     def get_record(self, container_id: str) -> SandboxRecord:
-        """Raises NotFound."""
+        """Return the container's record. Raises NotFound."""
         record = self._by_container.get(container_id)
         if record is None:
             raise NotFound(f"container {container_id[:12]} has no open sandbox", ("container", container_id))
@@ -94,7 +94,7 @@ class Sandboxes:
         return self._describe(record) if record else None
 
     async def open(self, spec: SandboxSpec) -> Sandbox:
-        """`spec.container_id` has no sandbox yet."""
+        """Create a sandbox, or roll back on failure. The container must not already have one."""
         record = self._allocate(spec)
         self._by_container[record.id] = record
         try:
@@ -106,7 +106,7 @@ class Sandboxes:
         return self._describe(record)
 
     async def close(self, container_id: str) -> None:
-        """Idempotent."""
+        """Tear down the container's sandbox. Idempotent."""
         async with self._locks[container_id]:
             await self._close(container_id)
 
@@ -127,7 +127,7 @@ class Sandboxes:
         self._release(record)
 
     async def _announce_derived_macs(self, gone: Iterable[Endpoint]) -> None:
-        """To the neighbours of those that had chosen their MAC addresses."""
+        """Reset neighbor caches for removed endpoints that had a custom MAC address."""
         for endpoint in gone:
             network = self._catalog.get(endpoint.network_id)
             if network is not None and network.index and endpoint.host_interface and (usual := endpoint.derived_mac):
@@ -160,7 +160,7 @@ class Sandboxes:
         return network.endpoint_settings(endpoint)
 
     async def disconnect(self, container_id: str, network: LiveNetwork) -> None:
-        """Raises NotFound where the container is not on the network, Forbidden for the host's."""
+        """Detach the container from a network. Raises NotFound if it is not attached, and Forbidden for the host network."""
         async with self._locks[container_id]:
             await self._disconnect(container_id, network)
 
@@ -182,7 +182,7 @@ class Sandboxes:
         await self._apply_endpoint_change(record, after)
 
     def rename(self, container_id: str, name: str) -> SandboxRecord | None:
-        """The container's record with its new names; None where it has no sandbox."""
+        """Update the container's DNS names and return its new record, or None if it has no sandbox."""
         record = self._by_container.get(container_id)
         if record is None:
             return None
@@ -199,7 +199,7 @@ class Sandboxes:
         return after
 
     def set_links(self, container_id: str, links: Sequence[ExtraHost]) -> None:
-        """Nothing happens where it has no sandbox."""
+        """Replace the link entries in the container's hosts file. Do nothing if it has no sandbox."""
         if (record := self._by_container.get(container_id)) is not None:
             after = msgspec.structs.replace(record, spec=msgspec.structs.replace(record.spec, links=tuple(links)))
             self._by_container[container_id] = after
@@ -207,7 +207,7 @@ class Sandboxes:
             self._etc.write(after.spec, after.endpoints, self._networks(after), after.mode)
 
     def desired_interfaces(self, container_id: str) -> list[InterfaceSpec] | None:
-        """Its endpoints as they should be; None where it is not whole now, or one of its networks is not."""
+        """Return the sandbox's desired interfaces, or None unless it is in bridge mode and it and all of its networks are set up."""
         record = self._by_container.get(container_id)
         if record is None or container_id not in self._ready or record.mode != "bridge":
             return None
@@ -219,7 +219,7 @@ class Sandboxes:
         ]
 
     async def repair(self, container_id: str) -> None:
-        """Bring its interfaces to what they should be, whatever happened to them."""
+        """Restore the sandbox's interfaces and routes to the desired state."""
         async with self._locks[container_id]:
             if (wires := self.desired_interfaces(container_id)) is not None:
                 path = self._records.namespace_path(container_id)
@@ -228,11 +228,11 @@ class Sandboxes:
                 )
 
     def desired_routes(self, container_id: str) -> list[DefaultRoute]:
-        """Its default routes as they should be. Raises NotFound."""
+        """Return the sandbox's desired default routes. Raises NotFound."""
         return self._default_routes(self.get_record(container_id))
 
     def port_forwards(self) -> list[PortForward]:
-        """What all sandboxes together publish."""
+        """Return the port forwards of all sandboxes."""
         return [
             p
             for record in self._by_container.values()
@@ -240,7 +240,7 @@ class Sandboxes:
         ]
 
     def anti_spoofing_endpoints(self, record: SandboxRecord) -> list[Endpoint]:
-        """Its endpoints that may use no addresses but their own."""
+        """Return the sandbox's endpoints that anti-spoofing applies to."""
         if record.mode != "bridge":
             return []
         networks = [(endpoint, self._network(endpoint)) for endpoint in record.endpoints]
@@ -249,7 +249,7 @@ class Sandboxes:
         return [e for e, network in local if network.cluster or not (free or network.options.spoofing)]
 
     async def recover(self, running: set[str]) -> None:
-        """Close what has no container any more, and what a killed daemon left half made; serve the others again."""
+        """Close sandboxes that are incomplete or whose container is not running, delete leftovers, and resume serving the rest."""
         async with asyncio.TaskGroup() as group:
             for record in self.all():
                 group.create_task(self._recover(record, record.id in running))
@@ -269,7 +269,7 @@ class Sandboxes:
             await self._resume_serving(record)
 
     async def _resume_serving(self, record: SandboxRecord) -> None:
-        """A privileged container may have broken its own namespace: that is no reason for a daemon not to start."""
+        """Restore DNS and the return path. Errors are only logged: a container that broke its namespace must not block daemon startup."""
         try:
             await self._dns.open(record)
             await self.install_return_path(record)
@@ -277,7 +277,7 @@ class Sandboxes:
             log.warning("a container goes on without names", container=record.id, error=str(error))
 
     def stats(self, container_id: str) -> dict[str, dict[str, int]]:
-        """Read at the host's ends of the pairs, whose counters mirror those inside."""
+        """Return the interface counters, read from the host ends of the veth pairs."""
         record = self.get_record(container_id)
         with NetlinkSocket() as sock:
             found = {
@@ -286,7 +286,7 @@ class Sandboxes:
         return {interface: counters for interface, counters in found.items() if counters}
 
     def _allocate(self, spec: SandboxSpec) -> SandboxRecord:
-        """Everything that is decided without the kernel: addresses, interface names, host ports."""
+        """Allocate addresses, interface names and host ports, and return the record. This creates no interfaces."""
         networks = [(self._catalog.find(a.network), a.settings) for a in spec.attachments]
         mode = _network_mode(spec, [network for network, _ in networks])
         record = SandboxRecord(spec=spec, mode=mode)
@@ -301,7 +301,7 @@ class Sandboxes:
                 taken = {endpoint.interface for endpoint in record.endpoints}
                 endpoint = network.allocate(spec, settings, taken)
                 record = msgspec.structs.replace(record, endpoints=(*record.endpoints, endpoint))
-            # A host does not reach the macvlan interfaces on its own devices: there is nothing to publish.
+            # The host cannot reach macvlan interfaces on its own devices, so their ports cannot be published.
             reachable = any(network.mode == "bridge" for network, _ in networks)
             ports = self._publisher.reserve(spec.ports if reachable else (), self._host_binding(record))
         except BaseException:
@@ -321,23 +321,22 @@ class Sandboxes:
             self._anti_spoofing.add(self.anti_spoofing_endpoints(record))
             dns, users = self._dns.needs_resolver(record), record.spec.users
             build = partial(plumbing.open_sandbox, path, wires, self._default_routes(record), dns=dns, users=users)
-            sockets = await self._threads.run(
-                build, undo=_close_dns_sockets, in_line=not (dns or users)
-            )  # nft and processes wait
+            # nft and subprocesses block
+            sockets = await self._threads.run(build, undo=_close_dns_sockets, in_line=not (dns or users))
             await self._dns.open(record, sockets)
             await self.install_return_path(record)
         await self._publisher.retarget(record.ports, {}, self._forward_targets(record))
         self._ready.add(record.id)
 
     def ingress_sandboxes(self) -> Iterator[tuple[SandboxRecord, Path, str]]:
-        """Those on the ingress network, with their namespaces and interfaces there."""
+        """Yield (record, namespace path, interface) for each ready sandbox on the ingress network."""
         for record in self._by_container.values():
             for endpoint in record.endpoints:
                 if record.id in self._ready and self._network(endpoint).model.spec.ingress:
                     yield record, self._records.namespace_path(record.id), endpoint.interface
 
     async def install_return_path(self, record: SandboxRecord) -> None:
-        """Where nodes can do it, clients of published ports are shown to the task as they are."""
+        """Install the return path rules on the ingress interface, if the kernel supports them, so that the task sees real client IPs."""
         for endpoint in record.endpoints:
             if self._network(endpoint).model.spec.ingress:
                 install = partial(return_path.install, self._records.namespace_path(record.id), endpoint.interface)
@@ -348,7 +347,7 @@ class Sandboxes:
         return _interface_spec(network, endpoint)
 
     async def _apply_endpoint_change(self, before: SandboxRecord, after: SandboxRecord) -> None:
-        """After a connect or disconnect: ports follow the gateway, the hosts file the addresses."""
+        """After a connect or disconnect, retarget published ports and update the /etc files and DNS."""
         self._by_container[after.id] = after
         await self._publisher.retarget(after.ports, self._forward_targets(before), self._forward_targets(after))
         self._etc.write(after.spec, after.endpoints, self._networks(after), after.mode)
@@ -377,7 +376,7 @@ class Sandboxes:
         return routes
 
     def _forward_targets(self, record: SandboxRecord) -> ForwardTargets:
-        """Where published ports lead: the addresses of the endpoints that also have the default routes."""
+        """Return the targets of published ports: the addresses of the endpoints that carry the default routes."""
         targets = {}
         for version in (4, 6):
             if endpoint := self._gateway_endpoint(record, version):
@@ -386,8 +385,11 @@ class Sandboxes:
         return targets
 
     def _gateway_endpoint(self, record: SandboxRecord, version: int) -> Endpoint | None:
-        """The one with the highest priority, then the ingress network's (answers to its clients have the address there), then
-        with both IP versions, then the first by its network's name (as Docker)."""
+        """Select the endpoint that carries the default route.
+
+        Prefer the highest priority, then the ingress network (replies to its clients use the address on it), then a dual-stack
+        endpoint, and finally the first network name, as Docker does.
+        """
         able = [e for e in record.endpoints if (e.gateway4 if version == 4 else e.gateway6)]
         return min(able, key=self._gateway_rank, default=None)
 
@@ -433,7 +435,7 @@ def _close_dns_sockets(sockets: DnsSockets | None) -> None:
 
 
 def _network_mode(spec: SandboxSpec, networks: Sequence[LiveNetwork]) -> str:
-    """host, none or bridge. Raises InvalidArgument where they are mixed."""
+    """Return "host", "none" or "bridge". Raises InvalidArgument if host or none is combined with another network."""
     modes = {"bridge" if network.macvlan_mode else network.mode for network in networks} or {"none"}
     if modes == {"bridge"}:
         return "bridge"

@@ -1,1 +1,1 @@
-"""Services of the cluster on this node: virtual IPs, load balancing, published ports."""
+"""Implements service networking on this node: VIP load balancing, the ingress routing mesh, health ports and the PROXY protocol relay."""

@@ -1,7 +1,9 @@
-"""Balancing in nftables: a front (a VIP, or a published port) leads to its backends in turn. Texts for nft; pure.
+"""Generates nftables scripts that balance a frontend (a VIP or a published port) across its backends, round-robin.
 
-Each front has a chain of its own that picks a backend; a map leads from the front to its chain. Established connections
-are tracked, so they keep their backend when the chain changes.
+It performs no I/O.
+
+A map dispatches each frontend to its own chain, which picks a backend. Established connections are tracked, so they keep their
+backend when the chain changes.
 """
 
 from __future__ import annotations
@@ -11,13 +13,13 @@ from ipaddress import ip_address
 
 import msgspec
 
-Backends = tuple[str, ...]  # nft's words for where to go: "10.0.0.5", or "10.0.0.5 . 80"
+Backends = tuple[str, ...]  # DNAT targets in nft syntax: "10.0.0.5" or "10.0.0.5 . 80"
 
 
 class Frontend(msgspec.Struct, frozen=True, order=True):
-    """`chain` and `key` are nft's words: the chain's name, the element's key in the map `map`.
+    """Identifies a VIP or a published port by its nft `map`, its `key` in that map and its `chain`.
 
-    Of a published port `protocol` and `port` are known, too.
+    `protocol` and `port` are set only for published ports.
     """
 
     map: str
@@ -36,8 +38,11 @@ def port_frontend(protocol: str, port: int) -> Frontend:
 
 
 def vip_table_script(name: str) -> str:
-    """A client namespace's table: its own connections to a VIP go to a backend, or are refused where there is none. Nothing of
-    it looks at a connection's later packets."""
+    """Return the script for a client namespace's empty VIP table.
+
+    Outgoing connections to a VIP go to a backend, or are rejected if it has none. The rules see only the first packet of a
+    connection.
+    """
     return f"""table inet {name}
 flush table inet {name}
 table inet {name} {{
@@ -61,8 +66,11 @@ flush set inet {name} dead6
 
 
 class IngressMesh(msgspec.Struct, frozen=True, kw_only=True):
-    """A host's side of the ingress network: its bridge, the host's `own` addresses there, the addresses of tasks that run `here`,
-    and of those to which a client is led as it is: they are `open`."""
+    """Describes this host's side of the ingress network.
+
+    `interface` is the bridge and `own` holds the host's addresses on it. `here` holds the addresses of local tasks, and `open`
+    those of tasks that receive the real client IP.
+    """
 
     interface: str = ""
     own: tuple[str, ...] = ()
@@ -70,13 +78,16 @@ class IngressMesh(msgspec.Struct, frozen=True, kw_only=True):
     open: frozenset[str] = frozenset()
 
     def can_reach(self, address: str) -> bool:
-        """Whether a task at the address can be reached: others know a host on the network by its own address there."""
+        """Return whether the task is reachable. A remote task requires this host to have an ingress address of the same IP version."""
         return address in self.here or any(_ip_version(own) == _ip_version(address) for own in self.own)
 
 
 def snat_update_script(table: str, before: IngressMesh, after: IngressMesh) -> str:
-    """Commands that bring the host's side of the ingress network from `before` to `after`. What goes to an open task keeps its
-    source address (return_path.py leads the answer back); what goes to another one has the own address there."""
+    """Return the commands that update the SNAT rules from `before` to `after`.
+
+    Traffic to an `open` task keeps its source address, and worker/network/services/return_path.py routes the replies. Traffic to
+    other tasks is SNATed to the host's ingress address.
+    """
     lines = []
     for version in (4, 6):
         old, new = ({a for a in mesh.open if _ip_version(a) == version} for mesh in (before, after))
@@ -97,8 +108,11 @@ def _ip_version(address: str) -> int:
 
 
 def port_table_script(name: str) -> str:
-    """The host's table of service ports, empty. Hairpins and loopback are masqueraded by the table of firewall.py, which
-    comes after this one, where they stay on this host."""
+    """Return the script for the host's empty table of service ports.
+
+    Hairpin and loopback traffic that stays on this host is masqueraded afterward, by the table in
+    worker/network/firewall/firewall.py.
+    """
     return f"""table inet {name}
 flush table inet {name}
 table inet {name} {{
@@ -133,12 +147,12 @@ flush set inet {name} open6
 
 
 def recreate_script(name: str, script: str) -> str:
-    """As `script`, which makes the table, with nothing left of what was in it."""
+    """Return `script` preceded by commands that delete the existing table."""
     return f"table inet {name}\ndelete table inet {name}\n{script}"
 
 
 def update_script(table: str, before: Mapping[Frontend, Backends], after: Mapping[Frontend, Backends]) -> str:
-    """Commands that bring `before` to `after`; "" where they are the same. A front without backends leads nowhere."""
+    """Return the commands that change `before` into `after`, or "" if they are equal. A frontend without backends rejects connections."""
     lines: list[str] = []
     for front in sorted(before.keys() | after.keys()):
         old, new = before.get(front), after.get(front)
@@ -155,7 +169,7 @@ def update_script(table: str, before: Mapping[Frontend, Backends], after: Mappin
 
 
 def removed_addresses(before: Mapping[Frontend, Backends], after: Mapping[Frontend, Backends]) -> set[str]:
-    """Addresses that some front led to and leads to no more."""
+    """Return the backend addresses that were removed from any frontend."""
     found = set()
     for front, old in before.items():
         found |= backend_ips(set(old) - set(after.get(front, ())))
@@ -178,7 +192,7 @@ def _write_chain_commands(table: str, front: Frontend, backends: Backends, *, fr
 
 
 def _protocol_match(front: Frontend, version: int) -> str:
-    """A published port's chain sees packets of both IP versions; a port to go to needs the protocol named."""
+    """Return the match for a published port's rule. Its chain sees both IP versions, and DNAT to a port requires a protocol."""
     return "" if not front.protocol else f"meta nfproto ipv{version} meta l4proto {front.protocol} "
 
 
@@ -201,7 +215,7 @@ def _delete_chain_commands(table: str, front: Frontend) -> Iterator[str]:
 
 
 def _reject_set_commands(table: str, front: Frontend, old: Backends | None, new: Backends | None) -> Iterator[str]:
-    """What has no backends is refused at once instead of timing out."""
+    """Yield the commands that make a frontend without backends reject connections instead of letting them time out."""
     kind = "closed" if front.protocol else front.map.replace("vips", "dead")
     if new == ():
         yield f"add element inet {table} {kind} {{ {front.key} }}"

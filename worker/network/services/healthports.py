@@ -1,9 +1,9 @@
-"""Health ports: where a load balancer asks whether to lead connections of a service with policy=local to this node.
+"""Serves health ports, which an external load balancer polls to decide whether to route a policy=local service to this node.
 
-    GET / → 200 or, without tasks here, 503: {"service": {"id": …, "name": …}, "localEndpoints": 2}
+    GET / → 200, or 503 without local tasks: {"service": {"id": …, "name": …}, "localEndpoints": 2}
 
-As Kubernetes' nodes answer at healthCheckNodePort. It is as public as the published port, says no more than whether that
-one would answer, reads little and for a short time, and takes few connections at once. Silent while the daemon does not run.
+This matches healthCheckNodePort in Kubernetes. The port is as public as the published port, so it reveals only whether that port
+has backends, and it limits request size, duration and concurrency. It does not respond while the daemon is down.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ import structlog
 from worker.network.firewall.ports import WILDCARD_ADDRESSES
 from worker.network.services.service_ports import HealthPortStatus
 
-MAX_CONNECTIONS_PER_PORT = 100  # connections to one port
-REQUEST_TIMEOUT = 5.0  # seconds for one question
-MAX_REQUEST_SIZE = 8192  # bytes of a question
+MAX_CONNECTIONS_PER_PORT = 100
+REQUEST_TIMEOUT = 5.0  # seconds
+MAX_REQUEST_SIZE = 8192  # bytes
 
 log = structlog.get_logger()
 
@@ -33,7 +33,7 @@ class HealthPorts:
         self._connection_count = 0
 
     async def set_ports(self, wanted: Mapping[int, HealthPortStatus]) -> None:
-        """The full set. A port that another program has is tried again with each call."""
+        """Listen on exactly these ports. A port that another process occupies is retried on every call."""
         self._health = {**wanted}
         for port in [port for port in self._servers if port not in wanted]:
             self._close(port)
@@ -89,7 +89,7 @@ class HealthPorts:
 
 
 def build_response(question: bytes, health: HealthPortStatus | None) -> bytes:
-    """To a whole HTTP request's head. Pure."""
+    """Build the HTTP response to a complete request head."""
     method = question.split(b" ", 1)[0]
     if method not in (b"GET", b"HEAD"):
         return b"HTTP/1.1 405 Method Not Allowed\r\nAllow: GET, HEAD\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"

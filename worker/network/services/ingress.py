@@ -1,7 +1,8 @@
-"""Published ports of services: every address of this host leads to the service's ready tasks in turn, on whatever host.
+"""Balances each published service port, on every address of this host, across the service's ready tasks on all nodes.
 
-The control plane gave the ports. They are held here as containers' ports are, so that no container gets them; where one
-has such a port already, the service's tasks come first. What another program of this host has, it keeps: other nodes lead to the service.
+The control plane assigns the ports. They are reserved here like container ports, so that no container can take them. If a
+container already publishes one, the service takes precedence. If another process has bound one, it keeps the port, and the
+service remains reachable through other nodes.
 """
 
 from __future__ import annotations
@@ -27,17 +28,17 @@ class IngressPorts:
         self._table = table
         self._ports = ports
         self._reserved: set[Frontend] = set()
-        self._shared: set[Frontend] = set()  # with a container that had the port before
-        self._conflicting: set[Frontend] = set()  # by other programs
+        self._shared: set[Frontend] = set()  # already published by a container
+        self._conflicting: set[Frontend] = set()  # bound by other processes
         self._threads = threads
         self._nft = NftContext()
         self._applied: dict[Frontend, Backends] | None = None
         self._mesh = IngressMesh()
 
     async def set_ports(self, wanted: dict[Frontend, Backends], mesh: IngressMesh) -> None:
-        """The full set of ports. What an earlier daemon programmed stays until the first call.
+        """Apply the full set of ports. Rules from a previous daemon stay in place until the first call.
 
-        A port that leads nowhere is refused, unless a container of this host has it.
+        A port without backends rejects connections, unless a local container also publishes it.
         """
         self._reserve_ports(wanted)
         ours = {front: backends for front, backends in wanted.items() if front not in self._conflicting}
@@ -55,7 +56,7 @@ class IngressPorts:
         await self._flush_flows(balance.removed_addresses(before, wanted), fresh)
 
     async def _flush_flows(self, gone: Collection[str], led: Mapping[Frontend, Backends]) -> None:
-        """Clients that send datagrams all the time must come to who has the port now."""
+        """Delete outdated conntrack flows, so that a continuous UDP sender reaches the port's current backends."""
         ports = {
             ("", front.port): balance.backend_ips(led[front]) for front in led if front.protocol == "udp" and led[front]
         }
@@ -64,11 +65,11 @@ class IngressPorts:
 
     @property
     def conflicting_ports(self) -> list[str]:
-        """Ports that other programs of this host have: "22/tcp"."""
+        """Return the ports that other processes on this host occupy, such as "22/tcp"."""
         return sorted(f"{front.port}/{front.protocol}" for front in self._conflicting)
 
     def desired_table(self) -> NftTable | None:
-        """What the host's table of service ports should be; None until it is programmed."""
+        """Return the desired table of service ports, or None before the first `set_ports`."""
         if self._applied is None:
             return None
         changes = balance.snat_update_script(self._table, IngressMesh(), self._mesh) + balance.update_script(
@@ -77,7 +78,7 @@ class IngressPorts:
         return NftTable(self._table, balance.port_table_script(self._table) + changes)
 
     async def repair(self) -> None:
-        """Make the table anew, whatever happened to it."""
+        """Recreate the table from scratch."""
         if (wanted := self.desired_table()) is not None:
             self._nft.apply(balance.recreate_script(self._table, wanted.script))
             await self._flush_flows((), self._applied or {})

@@ -1,7 +1,7 @@
-"""The relay as the daemon sees it: started with the first port that needs it, told of each change, found again after a restart.
+"""Supervises the PROXY protocol relay: starts it for the first port that needs it, sends it changes and reconnects after a daemon restart.
 
-It runs beside the daemon (worker/relay), so connections go on while the daemon does not run. One that died is started anew; its connections
-are lost.
+The relay (worker/relay) is a separate process, so connections survive while the daemon is down. If the relay dies, it is
+restarted and its connections are lost.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ import structlog
 from worker.network.services.service_ports import RelayedPort
 from worker.relay.wire import RelayConfig, RelayPort, RelayResponse
 
-START_TIMEOUT = 10.0  # seconds that the relay may take to listen
-RESPONSE_TIMEOUT = 5.0  # seconds that the relay may take to answer
-POLL_INTERVAL = 1.0  # seconds between two looks whether it lives, and at ports that it could not have
+START_TIMEOUT = 10.0  # seconds
+RESPONSE_TIMEOUT = 5.0  # seconds
+POLL_INTERVAL = 1.0  # seconds between liveness checks, which also retry unavailable ports
 
 log = structlog.get_logger()
 
 
 class RelaySupervisor:
-    """`folder` has the relay's socket and log."""
+    """Runs and configures the relay. `folder` holds its socket and log."""
 
     def __init__(self, folder: Path) -> None:
         self._socket_path = folder / "relay.sock"
@@ -41,7 +41,7 @@ class RelaySupervisor:
         self._needed = asyncio.Event()
 
     async def set_ports(self, wanted: Mapping[int, RelayedPort], own: Sequence[str]) -> None:
-        """The full set; `own`: this host's addresses on the ingress network."""
+        """Apply the full set of relayed ports. `own` holds this host's addresses on the ingress network."""
         ports = {number: RelayPort(port.version, port.backends, [*own]) for number, port in wanted.items()}
         config = RelayConfig(ports)
         async with self._lock:
@@ -53,7 +53,7 @@ class RelaySupervisor:
             self._needed.set()
 
     async def run(self) -> None:
-        """See to it that the relay lives while it is needed, for ever."""
+        """Keep the relay running whenever a port needs it."""
         while True:
             await self._needed.wait()
             await asyncio.sleep(POLL_INTERVAL)
@@ -64,13 +64,13 @@ class RelaySupervisor:
                     self._needed.clear()
 
     def close(self) -> None:
-        """The relay goes on."""
+        """Disconnect from the relay, which keeps running."""
         if self._stream is not None:
             self._stream[1].close()
             self._stream = None
 
     async def _sync_config(self) -> None:
-        """Once more where the relay has died meanwhile."""
+        """Send the config, retrying once in case the relay has died."""
         for _ in range(2):
             try:
                 await self._send_config()
@@ -96,10 +96,10 @@ class RelaySupervisor:
                 log.warning("a published port cannot be relayed", port=port, error=reason)
         self._port_errors = answer.failed
         if not self._config.ports:
-            self.close()  # it ends by itself
+            self.close()  # the relay exits on its own
 
     async def _connect(self) -> bool:
-        """To the relay that is there, or to a new one where one is needed."""
+        """Connect to the relay, starting it if necessary. Return False if it is neither running nor needed."""
         if self._stream is not None:
             return True
         with suppress(OSError):
@@ -116,7 +116,7 @@ class RelaySupervisor:
         return True
 
     def _start(self) -> None:
-        """In a session of its own: what ends the daemon does not end it."""
+        """Start the relay in its own session, so that it survives signals sent to the daemon's process group."""
         command = [sys.executable, "-m", "shoal", "relay", str(self._socket_path)]
         self._socket_path.unlink(missing_ok=True)
         with self._log_path.open("wb") as output:

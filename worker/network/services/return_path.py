@@ -1,15 +1,16 @@
-"""The way back to whoever connected to a published port: the client's own address reaches the task, and answers take the way back.
+"""Preserves client IPs on published ports by returning each reply through the node that accepted the connection.
 
-A connection may come in by any node, which leads it to the task without hiding the client. So in the task's namespace each one is
-remembered with the node that sent it, by the end of that node's MAC address on the ingress network, and the answers go to that
-MAC address instead of the gateway's. Constant rules, whatever nodes there are:
+Any node can forward a connection to a task without SNAT. The task's namespace records which node that was, using the last bytes
+of its MAC address on the ingress network, and sends replies to that MAC address instead of the gateway's. The rules do not depend
+on the set of nodes:
 
-* the end of the source MAC address is the connection's mark, and that of each answer; as the packet leaves, it becomes the end of the
-  destination MAC address (all addresses on the network begin alike: ipam.mac_of),
-* it is the connection's zone on the way in, too: a client that uses one port towards two nodes at once has two connections here, and the
-  second one gets another source port (the chain `input` is there for that).
+* The suffix of the source MAC address becomes the mark of the connection and of its replies. On egress, the mark is written into
+  the destination MAC address. All MAC addresses on the network share a prefix (`derive_mac`).
+* The suffix is also the conntrack zone for the original direction. A client that connects to two nodes from the same port thus
+  creates two connections, and the `input` chain gives the second one a different source port.
 
-Blocking: for pool threads. Kernels before 5.16 cannot do this; then nodes show the task their own addresses (ingress.py).
+All calls block and must run in a pool thread. Kernels before 5.16 lack support, and tasks on them see the nodes' addresses
+instead (worker/network/services/ingress.py).
 """
 
 from __future__ import annotations
@@ -24,9 +25,9 @@ from worker.network.kernel.nft import NftError
 
 TABLE = "shoal_return"
 _FAMILIES = {"inet": nf.INET, "netdev": nf.NETDEV}
-_LOOPBACK = "lo"  # every namespace has it
-# Where in a frame's header (offset, length): the ends of its destination's and of its source's address, and as much of the latter as a
-# zone takes.
+_LOOPBACK = "lo"  # exists in every namespace
+# (offset, length) in the Ethernet header of the destination MAC suffix, the source MAC suffix and the part of the latter that
+# fits in a conntrack zone.
 _DESTINATION_SUFFIX, _SOURCE_SUFFIX, _SOURCE_ZONE_BYTES = (2, 4), (8, 4), (10, 2)
 
 _Rules = tuple[tuple[bytes, ...], ...]
@@ -34,7 +35,7 @@ _Rules = tuple[tuple[bytes, ...], ...]
 
 @cache
 def is_supported() -> bool:
-    """Whether this kernel can do it. The first call is for a pool thread."""
+    """Return whether the kernel supports the return path rules. The first call must run in a pool thread."""
     try:
         return bool(_expected_rules(_LOOPBACK))
     except (NftError, OSError):
@@ -42,13 +43,13 @@ def is_supported() -> bool:
 
 
 def is_installed(interface: str) -> bool:
-    """For pool threads: whether the calling thread's namespace has exactly the rules for its interface on the ingress network."""
+    """Return whether the calling thread's namespace has exactly the expected rules for its ingress interface."""
     return _read_rules() == _expected_rules(interface)
 
 
 @cache
 def _expected_rules(interface: str) -> _Rules:
-    """As `_read` gives them: tried in a namespace that goes at once."""
+    """Return the expected result of `_read_rules`, obtained by installing the rules in a temporary namespace."""
 
     def install_and_read() -> _Rules:
         if interface != _LOOPBACK:
@@ -65,7 +66,7 @@ def _read_rules() -> _Rules:
 
 
 def install(path: Path, interface: str) -> None:
-    """Bring the rules into the namespace, where the kernel can do it. Idempotent. Raises NftError, OSError."""
+    """Install the rules in the namespace if the kernel supports them. Idempotent. Raises NftError or OSError."""
     if is_supported():
         namespaces.run_in(path, lambda: _install(interface))
 
@@ -73,7 +74,7 @@ def install(path: Path, interface: str) -> None:
 def _install(interface: str) -> None:
     if is_installed(interface):
         return
-    # The client need not be where the routes of the namespace lead to by this interface.
+    # Use loose reverse path filtering, because the route to the client may use another interface.
     Path(f"/proc/sys/net/ipv4/conf/{interface}/rp_filter").write_text("2")
     _write_rules(interface)
 
@@ -85,7 +86,7 @@ def _write_rules(interface: str) -> None:
 
 
 def _table_script(interface: str) -> str:
-    """All but `_byte_rules`, instead of what is there."""
+    """Return the script that replaces the tables. It contains everything except `_raw_rules`."""
     old = "".join(f"table {family} {TABLE}\ndelete table {family} {TABLE}\n" for family in _FAMILIES)
     return f"""{old}table inet {TABLE} {{
   chain zone {{
@@ -112,7 +113,7 @@ table netdev {TABLE} {{
 
 
 def _raw_rules(interface: str) -> tuple[Message, ...]:
-    """The rules that move bytes of addresses: they must leave a mark in the order in which they came into it."""
+    """Build the rules that copy MAC address bytes. They bypass nft so that a mark is read and written in the same byte order."""
     arrives = nf.load_meta(nf.INPUT_NAME), nf.match_equal(nf.pack_interface_name(interface))
     first = nf.load_ct(nf.CT_DIRECTION), nf.match_equal(nf.ORIGINAL)
     zone = nf.load_link_layer(*_SOURCE_ZONE_BYTES), nf.store_ct(nf.CT_ZONE, original=True)

@@ -1,4 +1,4 @@
-"""What this node does for the published ports of services, from what the control plane says. Pure."""
+"""Computes how this node handles each published service port, from the control plane's endpoints. It performs no I/O."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from worker.network.services.balance import Backends, Frontend, IngressMesh
 
 
 class RelayedPort(msgspec.Struct, frozen=True):
-    """A port whose connections begin with a header of the PROXY protocol (`version` v1 or v2), and where they lead."""
+    """Describes a port whose connections get a PROXY protocol header (`version` is v1 or v2), and its backends."""
 
     version: str
     backends: list[tuple[str, int]]
 
 
 class HealthPortStatus(msgspec.Struct, frozen=True):
-    """What a load balancer is told of this node: how many `tasks` of the service it may be led to here."""
+    """Holds what a health port reports. `tasks` is the number of the service's ready tasks on this node."""
 
     service_id: str
     service_name: str
@@ -28,7 +28,7 @@ class HealthPortStatus(msgspec.Struct, frozen=True):
 
 
 class PublishedPorts(msgspec.Struct, frozen=True):
-    """`fronts` lead by the kernel, `relays` by the relay, both by port; `health` answers at its own ports."""
+    """Groups ports by mechanism: `fronts` use nftables, `relays` use the PROXY protocol relay, and `health` holds the health ports."""
 
     fronts: dict[Frontend, Backends] = {}
     relays: dict[int, RelayedPort] = {}
@@ -36,7 +36,7 @@ class PublishedPorts(msgspec.Struct, frozen=True):
 
 
 def plan_published_ports(endpoints: Iterable[ServiceEndpoint], mesh: IngressMesh) -> PublishedPorts:
-    """Ports in ingress mode and where they lead; without ready tasks they lead nowhere, and connections are refused."""
+    """Return the ingress-mode ports and their backends. A port without ready tasks has no backends and rejects connections."""
     found = PublishedPorts()
     for endpoint in endpoints:
         for port in endpoint.ports:

@@ -1,8 +1,8 @@
-"""Service VIPs: balanced in the namespace of each container that asks, so that source addresses and hairpins stay right.
+"""Balances service VIPs inside each client container's namespace, which preserves source addresses and makes hairpin traffic work.
 
-A namespace learns of a VIP when its resolver first hands that VIP out, before the answer goes; from then on changes reach
-it at once. All other namespaces follow in the background at a small share of one core: a hundred tasks that start
-together would otherwise have each namespace changed a hundred times.
+A VIP is programmed in a namespace just before the resolver first returns it there, and later changes to it are applied
+immediately. Other namespaces are updated in the background, using a small share of one core. Otherwise, starting a hundred tasks
+would update every namespace a hundred times.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ from worker.network.services.balance import Backends, Frontend
 log = structlog.get_logger()
 
 TABLE = "shoal_vip"
-_SLEEP_TO_WORK_RATIO = 9  # the background rests this many times as long as it works
+_SLEEP_TO_WORK_RATIO = 9  # background updates sleep this many times as long as they work
 
 BackendsByFrontend = Mapping[Frontend, Backends]
 
 
 class _SandboxVips(msgspec.Struct):
-    """One sandbox: what its namespace has (None: not known), whether it has the table at all, which fronts it uses."""
+    """Holds a sandbox's VIP state. `shown` is the applied frontends, or None if unknown. `used` is the frontends that it has resolved."""
 
     path: Path
     networks: Sequence[str]
@@ -52,8 +52,11 @@ class VipBalancer:
     def add_sandbox(
         self, container_id: str, path: Path, networks: Sequence[str], *, fresh: bool, used: Iterable[str] = ()
     ) -> None:
-        """`networks`: ids of the sandbox's networks. What one that is not `fresh` has stays until `program` is called; `used`
-        are the addresses that its resolver has handed out."""
+        """Register a sandbox on the networks with these IDs.
+
+        Unless it is `fresh`, its existing rules stay until `set_frontends` is called. `used` holds the VIPs that the resolver has
+        already returned to it.
+        """
         client = _SandboxVips(path, networks, {} if fresh else None, used={*map(balance.vip_frontend, used)})
         self._clients[container_id] = client
         self._stale.set()
@@ -67,37 +70,37 @@ class VipBalancer:
         self._clients.pop(container_id, None)
 
     async def set_frontends(self, wanted: Mapping[str, BackendsByFrontend]) -> None:
-        """Fronts by network, all of them. Namespaces that use a changed front have it when this returns."""
+        """Apply the full set of frontends, by network. Return once every namespace that uses a changed frontend is updated."""
         self._desired = wanted
         self._stale.set()
         await self._sync_all([c for c in list(self._clients.values()) if self._is_urgent(c)])
 
     async def activate(self, container_id: str, addresses: Iterable[str]) -> None:
-        """Return once the sandbox reaches these addresses; changes of them come to it at once from now on."""
+        """Make these VIPs reachable from the sandbox, and apply future changes to them immediately."""
         if client := self._clients.get(container_id):
             client.used |= {*map(balance.vip_frontend, addresses)}
             if self._is_urgent(client):
                 await self._sync_all([client])
 
     def sandbox_namespaces(self) -> list[tuple[str, Path]]:
-        """(container's id, its namespace) of all sandboxes."""
+        """Return (container ID, namespace path) for every sandbox."""
         return [(id, client.path) for id, client in self._clients.items()]
 
     def desired_table(self, container_id: str, place: str) -> NftTable | None:
-        """What the sandbox's table should be; None where it is only coming to that."""
+        """Return the sandbox's desired table, or None if it has no VIPs or an update is pending."""
         client = self._clients.get(container_id)
         if client is None or not client.shown or client.lock.locked() or self._is_stale(client):
             return None
         return NftTable(TABLE, _full_script(client.shown), place)
 
     async def repair(self, container_id: str) -> None:
-        """Make the sandbox's table anew, whatever happened to it."""
+        """Recreate the sandbox's table from scratch."""
         if client := self._clients.get(container_id):
             client.has_table, client.shown = False, None
             await self._sync_all([client])
 
     async def run(self) -> None:
-        """Bring the namespaces that nobody waits for up to date, for ever."""
+        """Update stale namespaces in the background, forever."""
         while True:
             await self._stale.wait()
             self._stale.clear()
@@ -125,7 +128,7 @@ class VipBalancer:
         return any(shown.get(front) != self._desired_backends(client, front) for front in client.used)
 
     async def _sync_all(self, clients: Sequence[_SandboxVips]) -> None:
-        """Together: most of the time of each goes by in waiting for the kernel."""
+        """Update the namespaces concurrently, since each update mostly waits for the kernel."""
         await asyncio.gather(*map(self._sync_sandbox, clients))
 
     async def _sync_sandbox(self, client: _SandboxVips) -> None:
@@ -136,7 +139,7 @@ class VipBalancer:
                 client.shown, client.has_table = wanted, True
 
     async def _apply(self, client: _SandboxVips, wanted: BackendsByFrontend) -> None:
-        """By the difference; where that fails (privileged containers may have changed their own rules) from scratch."""
+        """Apply the difference. If that fails, for example because a privileged container changed its rules, rebuild the table."""
         before = client.shown or {}
         rebuild = balance.recreate_script(TABLE, _full_script(wanted))
         fresh = _full_script(wanted) if client.shown is not None else rebuild
@@ -147,7 +150,7 @@ class VipBalancer:
                 partial(namespaces.run_in, client.path, partial(_apply_or_rebuild, change, rebuild, gone))
             )
         except FileNotFoundError:
-            pass  # closed meanwhile
+            pass  # the sandbox was closed in the meantime
         except (NftError, OSError) as error:
             log.warning("service addresses could not be set", sandbox=client.path.name, error=str(error))
 

@@ -1,4 +1,4 @@
-"""What a WireGuard device is to know, and what it has to be told to get there. Pure."""
+"""Models a WireGuard device's configuration and computes the changes between two configurations. It performs no I/O."""
 
 from __future__ import annotations
 
@@ -16,9 +16,10 @@ _KEEPALIVE_INTERVAL = 25
 
 
 class WireGuardPeer(msgspec.Struct, frozen=True):
-    """Another node by one of its public keys: where it takes packets in, and the one address that may come from it.
+    """Describes a WireGuard peer: its endpoint and the single source address `allowed` from it.
 
-    `alive`: seconds between signs of life, the first of which is sent at once, so that who has lost a session gets another one.
+    `alive` is the persistent keepalive interval in seconds. The first keepalive is sent immediately, which reestablishes a lost
+    session.
     """
 
     host: str = ""
@@ -28,7 +29,7 @@ class WireGuardPeer(msgspec.Struct, frozen=True):
 
 
 class WireGuardConfig(msgspec.Struct, frozen=True):
-    """`remotes` by public key in base64. Raw private keys are never shown."""
+    """Holds a device's configuration. `remotes` is keyed by base64 public key. The private key is omitted from the repr."""
 
     private: bytes
     port: int
@@ -39,7 +40,7 @@ class WireGuardConfig(msgspec.Struct, frozen=True):
 
 
 class WireGuardChanges(msgspec.Struct, frozen=True):
-    """Empty fields stay as they are."""
+    """Describes a configuration update. Empty fields are left unchanged."""
 
     private: bytes = b""
     port: int = 0
@@ -63,13 +64,13 @@ def diff_configs(before: WireGuardConfig, after: WireGuardConfig) -> WireGuardCh
 
 
 def build_wireguard_peers(peers: Iterable[Peer], here: str) -> dict[str, WireGuardPeer]:
-    """The other nodes among the peers of encrypted networks, by the key in use and the one to come."""
+    """Return the WireGuard peers for the other nodes on encrypted networks: one for each current key and one for each next key."""
     nodes = {peer.node_id: peer for peer in peers if peer.wireguard and peer.node_id != here}
     return {key: remote for peer in nodes.values() for key, remote in _peers_for_node(peer)}
 
 
 def rotation_rank(peers: Iterable[Peer], here: str) -> int:
-    """How many other nodes on encrypted networks come before this one, in an order that is the same on all of them."""
+    """Return this node's position, by node ID, among the nodes on encrypted networks."""
     return len({peer.node_id for peer in peers if peer.wireguard and peer.node_id < here})
 
 
@@ -81,7 +82,7 @@ def _peers_for_node(peer: Peer) -> Iterator[tuple[str, WireGuardPeer]]:
 
 
 def with_tunnel_addresses(peers: Iterable[Peer]) -> list[Peer]:
-    """The peers as they are reached inside the tunnel. Without a key they are not reached."""
+    """Return the peers with their hosts replaced by in-tunnel addresses. Peers without a key are unreachable and are omitted."""
     return [
         replace(peer, host=str(keys.tunnel_address(peer.wireguard.key)))
         for peer in peers
@@ -90,5 +91,5 @@ def with_tunnel_addresses(peers: Iterable[Peer]) -> list[Peer]:
 
 
 def nodes_without_key(peers: Iterable[Peer]) -> set[str]:
-    """Nodes that have not told of a key."""
+    """Return the IDs of the nodes that have not published a key."""
     return {peer.node_id for peer in peers if peer.wireguard is None}

@@ -1,6 +1,6 @@
-"""The WireGuard device as a whole: the link, in the kernel or in user space, its keys and peers, its addresses and route.
+"""Manages the WireGuard device, in the kernel or in user space, with its keys, peers, addresses and route.
 
-Blocking: for pool threads.
+All calls block and must run in a pool thread.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _KERNEL, _TUN = "wireguard", "tun"
 
 
 class DeviceSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """The device as it is to be. It sends from the first of its `addresses`. `log`: where a program in user space writes."""
+    """Specifies the desired device. The first of `addresses` is its source address. `log` is the log file for wireguard-go."""
 
     name: str
     mtu: int
@@ -36,7 +36,7 @@ class DeviceSpec(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AppliedDevice(msgspec.Struct, frozen=True):
-    """The device as it is. `pid`: of the process that serves it, 0 in the kernel."""
+    """Records the spec that was last applied. `pid` is the wireguard-go process, or 0 for a kernel device."""
 
     index: int
     pid: int
@@ -51,9 +51,10 @@ class ObservedDevice(msgspec.Struct, frozen=True):
 
 
 def sync_device(wanted: DeviceSpec, shown: AppliedDevice | None) -> AppliedDevice:
-    """Make the device or bring it from what is shown (None: what is there) to what is wanted; the process of `shown` lives.
+    """Create the device or update it to match `wanted`.
 
-    Raises Unsupported, Unavailable, Conflict (its port is in use).
+    `shown` is the last applied state, and its process must still be running. If it is None, the state is read from the device.
+    Raises Unsupported, Unavailable or Conflict (port in use).
     """
     with NetlinkSocket() as sock:
         link = rtnl.get_link(sock, wanted.name) or _create_link(sock, wanted.name)
@@ -71,7 +72,7 @@ def sync_device(wanted: DeviceSpec, shown: AppliedDevice | None) -> AppliedDevic
 
 
 def remove(name: str) -> None:
-    """Idempotent."""
+    """Delete the device and stop its process, if any. Idempotent."""
     with NetlinkSocket() as sock:
         link = rtnl.get_link(sock, name)
     if link is None or link.kind == _TUN:
@@ -81,7 +82,7 @@ def remove(name: str) -> None:
 
 
 def poll_index(wanted: DeviceSpec) -> int:
-    """The index that the device has now, 0 where it is not there. To be called now and then."""
+    """Trim the log and return the device's current index, or 0 if it is missing. Call this periodically."""
     userspace.trim_log(wanted.log)
     with NetlinkSocket() as sock:
         link = rtnl.get_link(sock, wanted.name)
@@ -89,7 +90,7 @@ def poll_index(wanted: DeviceSpec) -> int:
 
 
 def read_device(name: str) -> ObservedDevice | None:
-    """The device as it is; None where it is not there or nobody serves it."""
+    """Read the device's state. Return None if it is missing or no process serves it."""
     with NetlinkSocket() as sock:
         link = rtnl.get_link(sock, name)
         if link is None or (link.kind == _TUN and not uapi.server_pid(name)):
@@ -99,7 +100,7 @@ def read_device(name: str) -> ObservedDevice | None:
 
 
 def mtu_for_underlay(underlay: int, version: int) -> int:
-    """Of a device whose packets go over hosts of this IP version: IP, UDP and WireGuard's own header and tag are taken off."""
+    """Return the device MTU for an underlay of this IP version, after subtracting the IP, UDP and WireGuard overhead."""
     return max(underlay - (60 if version == 4 else 80), MIN_IPV6_MTU)
 
 
@@ -135,7 +136,7 @@ def _apply_changes(link: Link, needed: WireGuardChanges) -> None:
 
 
 def _check_port(port: int) -> None:
-    """WireGuard in user space tells nobody that its port is in use."""
+    """Raise Conflict if the UDP port is unavailable, because wireguard-go does not report that."""
     with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as probe:
         probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         try:
@@ -148,7 +149,7 @@ def _check_port(port: int) -> None:
 
 
 def _configure_link(sock: NetlinkSocket, index: int, wanted: DeviceSpec) -> None:
-    """Later addresses are there before the route prefers them, former ones go after."""
+    """Bring the link up and set its addresses and route. New addresses are added before the route changes, and old ones removed after."""
     with suppress(FileNotFoundError):
         links.set_sysctl(f"net/ipv6/conf/{wanted.name}/disable_ipv6", "0")
     addresses = [IPv6Interface(address) for address in wanted.addresses]

@@ -1,6 +1,6 @@
-"""The kernel's WireGuard over generic netlink: messages for a device, and what it tells. Constants of <linux/wireguard.h>.
+"""Builds and parses the generic netlink messages of kernel WireGuard. Constants are from <linux/wireguard.h>.
 
-Pure but for finding the family's number. A message takes 64 KiB of peers at most: many come in parts.
+Only `get_family_id` performs I/O. A message holds at most 64 KiB of peers, so long peer lists are split.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ _IFNAME, _PRIVATE_KEY, _LISTEN_PORT, _PEERS = 2, 3, 6, 8
 _PUBLIC_KEY, _PEER_FLAGS, _ENDPOINT, _KEEPALIVE, _ALLOWED = 1, 3, 4, 5, 9
 _REMOVE_ME, _REPLACE_ALLOWED = 1, 2
 _IP_FAMILY, _IP_ADDRESS, _IP_LENGTH = 1, 2, 3
-_MAX_PEERS_PER_MESSAGE = 200  # peers in one message
+_MAX_PEERS_PER_MESSAGE = 200
 
 
 def get_family_id(sock: NetlinkSocket) -> int:
-    """Raises FileNotFoundError where the kernel has no WireGuard."""
+    """Return WireGuard's generic netlink family ID. Raises FileNotFoundError if the kernel lacks WireGuard."""
     found = parse_attributes(
         sock.get(Message(_CONTROL, _header(_GET_FAMILY) + string_attribute(_FAMILY_NAME, "wireguard")))[4:]
     )
@@ -46,7 +46,7 @@ def get_family_id(sock: NetlinkSocket) -> int:
 
 
 def get_device_message(family: int, interface: str) -> Message:
-    """To be dumped; see `parse`."""
+    """Build the dump request whose responses `parse_device` reads."""
     return Message(family, _header(_GET_DEVICE) + string_attribute(_IFNAME, interface))
 
 
@@ -63,7 +63,7 @@ def set_device_messages(family: int, interface: str, changes: WireGuardChanges) 
 
 
 def parse_device(payloads: Iterable[bytes]) -> WireGuardConfig:
-    """A device from the parts of a dump: a peer may go on in the next part."""
+    """Parse a device's configuration from a dump. A peer may continue in the next message."""
     private, port = b"", 0
     remotes: dict[str, WireGuardPeer] = {}
     for payload in payloads:

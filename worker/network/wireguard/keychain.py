@@ -1,4 +1,4 @@
-"""This node's keyring where it is kept: in memory and, for the next daemon of this boot, below the state folder, which no disk keeps."""
+"""Stores this node's keyring in memory and in the state directory, so that it survives a daemon restart but never reaches the disk."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ log = structlog.get_logger()
 
 
 class KeyringStore:
-    """`node_id`: of this node in its cluster; `changed` is called after each change."""
+    """Owns this node's keyring. `node_id` returns the current node ID, and `changed` is called after every change."""
 
     def __init__(self, file: Path, node_id: Callable[[], str], changed: Callable[[], None]) -> None:
         self._file = file
         self._node_id = node_id
         self._on_change = changed
         self._ring: Keyring | None = None
-        self._rotation_count = -1  # what `rotate` has heard while there is no ring
+        self._rotation_count = -1  # count passed to `rotate` before a keyring exists
 
     @property
     def ring(self) -> Keyring:
-        """Made when it is first asked for: a node that is alone has none, and does without the library for keys."""
+        """Return the keyring, creating it on first use. A standalone node never needs one and so avoids importing `cryptography`."""
         return self._load() or self._save(
             Keyring(
                 node_id=self._node_id(),
@@ -43,28 +43,28 @@ class KeyringStore:
         )
 
     def record_keys_sent(self, description: WireGuard | None) -> None:
-        """The managers were sent this."""
+        """Record that `description` was sent to the managers."""
         if ring := self._load():
             self._save(keys.mark_announced(ring, description, _now()))
 
     def rotate(self, asked: int) -> None:
-        """How often users have asked for new keys by now."""
+        """Start a rotation if `asked`, the total number of rotations that users have requested, has changed."""
         if ring := self._load():
             self._save(keys.rotate(ring, asked, _random_key_bytes))
         else:
             self._rotation_count = asked
 
     def advance(self, rank: int) -> None:
-        """Do what is due."""
+        """Perform the rotation steps that are due."""
         if ring := self._load():
             self._save(keys.advance(ring, _now(), rank, _random_key_bytes))
 
     def seconds_until_due(self, rank: int) -> float:
-        """Seconds until something is due."""
+        """Return the seconds until the next rotation step is due."""
         return max(0.0, keys.next_due_time(ring, rank) - _now()) if (ring := self._load()) else math.inf
 
     def _load(self) -> Keyring | None:
-        """Who leaves a cluster takes no key along."""
+        """Return the stored keyring if it belongs to the current node ID. Keys are not reused after leaving a cluster."""
         if self._ring is None:
             with suppress(OSError, msgspec.MsgspecError):
                 self._ring = msgspec.json.decode(self._file.read_bytes(), type=Keyring)
@@ -87,5 +87,5 @@ def _random_key_bytes() -> bytes:
 
 
 def _now() -> float:
-    """Seconds that go on through suspension and do not jump."""
+    """Return monotonic seconds that keep advancing during suspend."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)

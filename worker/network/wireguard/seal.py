@@ -1,8 +1,8 @@
-"""The nftables table that keeps encrypted networks inside the tunnel, whatever becomes of the tunnel. Texts for nft.
+"""Generates the nftables table that prevents encrypted networks from leaking plaintext, even if the WireGuard device fails.
 
-A VXLAN packet with the number of an encrypted network passes through the WireGuard device and nowhere else, in or out; and through
-that device passes nothing else. The number is at bits 96 to 119 behind the start of the UDP header. These packets are no
-connections, so they are not tracked; those inside them are.
+VXLAN packets with the VNI of an encrypted network may enter or leave only through the WireGuard device, and only VXLAN may pass
+through that device. The VNI is at bits 96 to 119 from the start of the UDP header. The outer packets bypass conntrack; the inner
+ones are tracked.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from worker.network.wireguard.keys import TUNNEL_PREFIX
 
 
 def table_script(name: str, interface: str, networks: Collection[tuple[int, int]]) -> str:
-    """For networks by (VXLAN number, UDP port); replaces what is there under that name."""
+    """Return the script that replaces the table, for networks given as (VNI, UDP port)."""
     ports = sorted({port for _, port in networks})
     among = f"udp dport {{ {', '.join(map(str, ports))} }} accept" if ports else "drop"
     inside = f"ip6 saddr {TUNNEL_PREFIX} ip6 daddr {TUNNEL_PREFIX} {among}"
@@ -42,7 +42,7 @@ table inet {name} {{
 
 
 def delete_script(name: str) -> str:
-    """Idempotent."""
+    """Return the script that deletes the table if it exists."""
     return f"table inet {name}\ndelete table inet {name}"
 
 

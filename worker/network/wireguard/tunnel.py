@@ -1,7 +1,8 @@
-"""This node's part in the cluster's encrypted networks: its keys, and the WireGuard device while such a network is there.
+"""Manages this node's WireGuard keys, and its WireGuard device while an encrypted network is in use.
 
-Other nodes' keys come with the peers; this node's own go out with its description (keychain.py). Networks' VXLAN devices
-hang on this device (`bring`), so that none of them has another way out; seal.py holds that from the outside as well.
+Other nodes' public keys arrive with the peers, and this node's are published in its node description. The VXLAN devices of
+encrypted networks are bound to the WireGuard device, so they have no other path. worker/network/wireguard/seal.py enforces the
+same in the firewall.
 """
 
 from __future__ import annotations
@@ -29,14 +30,17 @@ from worker.network.wireguard.device import AppliedDevice, DeviceSpec
 from worker.network.wireguard.keychain import KeyringStore
 from worker.runtime import process
 
-POLL_INTERVAL = 30.0  # seconds between looks at the device
+POLL_INTERVAL = 30.0  # seconds between device checks
 RETRY_DELAY = 2.0
 
 log = structlog.get_logger()
 
 
 class WireGuardTunnel:
-    """`bring` and `release` are called under a network's lock, each for another network."""
+    """Owns the WireGuard device.
+
+    Callers of `prepare_network` and `release` hold the network's lock, so only calls for different networks overlap.
+    """
 
     def __init__(self, settings: Settings, threads: NamespaceThreads, here: Callable[[], LocalNodeInfo]) -> None:
         self._name = f"wg-shoal{settings.instance}"
@@ -48,29 +52,29 @@ class WireGuardTunnel:
         self._peers: dict[str, WireGuardPeer] = {}
         self._rank = 0
         self._nodes_without_key: set[str] = set()
-        self._networks: dict[str, tuple[int, int]] = {}  # networks that are there: VXLAN number and port, or 0 so far
+        self._networks: dict[str, tuple[int, int]] = {}  # network ID → (VNI, port or 0 if unknown)
         self._guarded_networks: frozenset[tuple[int, int]] | None = None
         self._applied: AppliedDevice | None = None
-        self._cache_valid = False  # that it is so still
-        self._mtu, self._local_address = 0, ""  # by the address that it was measured at
+        self._cache_valid = False  # whether `_applied` still matches the device
+        self._mtu, self._local_address = 0, ""  # the MTU and the address it was measured for
         self._lock = asyncio.Lock()
         self._wakeup = asyncio.Event()
         file = settings.state / "network" / "wireguard.json"
         self.keychain = KeyringStore(file, lambda: here().node_id, self._wakeup.set)
 
     def public_info(self) -> WireGuard | None:
-        """What the managers are to know; None where there are no other nodes."""
+        """Return the public keys and port to report to the managers, or None on a standalone node."""
         return keys.public_info(self.keychain.ring, self._port) if self._local_node().data_path else None
 
-    # -- other nodes
+    # -- peers
 
     def set_peers(self, peers: Sequence[Peer]) -> None:
-        """The full set, of all networks."""
+        """Store the full set of peers of all networks."""
         here = self._local_node().node_id
         self._peers, self._rank = config.build_wireguard_peers(peers, here), config.rotation_rank(peers, here)
 
     def warn_missing_keys(self, peers: Iterable[Peer]) -> None:
-        """Say once which nodes of these, on an encrypted network, are not reached."""
+        """Warn once about each node among these peers that is unreachable because it has no key."""
         for node_id in config.nodes_without_key(peers) - self._nodes_without_key:
             self._nodes_without_key.add(node_id)
             log.warning(
@@ -79,7 +83,7 @@ class WireGuardTunnel:
             )
 
     async def prune(self) -> None:
-        """Forget nodes' former keys, once nothing leads to them any more; and the device, where nothing needs it."""
+        """Remove peers' old keys, or the whole device if no network needs it. Call this once no forwarding entry uses the old keys."""
         async with self._lock:
             if self._applied is not None and self._networks:
                 await self._sync_device(self._peers)
@@ -89,13 +93,13 @@ class WireGuardTunnel:
     # -- networks
 
     def retain(self, network: LiveNetwork) -> None:
-        """The network is there, so the device stays."""
+        """Register the network, so that the device is not removed."""
         self._networks.setdefault(network.id, (network.model.vni, 0))
 
     async def prepare_network(self, network: LiveNetwork, port: int) -> None:
-        """Have the device ready for the network at this VXLAN port (0: none yet), with the keys that are known now.
+        """Prepare the device for the network, with the current keys. `port` is its VXLAN port, or 0 if unknown.
 
-        Raises Unsupported, Unavailable, Conflict.
+        Raises Unsupported, Unavailable or Conflict.
         """
         if port or network.id not in self._networks:
             self._networks[network.id] = (network.model.vni, port)
@@ -106,7 +110,7 @@ class WireGuardTunnel:
             await self._sync_device({**former, **self._peers})
 
     async def release(self, network: LiveNetwork) -> None:
-        """Idempotent. The network's own devices are gone."""
+        """Unregister the network after its devices are removed, and delete the WireGuard device if it was the last. Idempotent."""
         self._networks.pop(network.id, None)
         async with self._lock:
             if self._networks:
@@ -116,15 +120,15 @@ class WireGuardTunnel:
 
     @property
     def device_index(self) -> int:
-        """The index of the device, 0 while it is not known to be there."""
+        """Return the device's index, or 0 if it is not known to exist."""
         return self._applied.index if self._applied else 0
 
     def desired_device(self) -> DeviceSpec | None:
-        """The device as it should be now; None where there should be none."""
+        """Return the desired device, or None if there should be none."""
         return self._build_device_spec(self._peers) if self._networks and self._local_address else None
 
     def desired_guard_table(self) -> tuple[str, str] | None:
-        """The name and the text of the table that watches over it."""
+        """Return the name and script of the leak guard table, or None if none is expected."""
         return (
             (self._table, seal.table_script(self._table, self._name, self._guarded_networks))
             if self._guarded_networks is not None and self._networks
@@ -132,7 +136,7 @@ class WireGuardTunnel:
         )
 
     def invalidate(self) -> None:
-        """Somebody may have changed it: `bring` will look."""
+        """Distrust the cached state, so that the next `prepare_network` reads the device and reapplies the table."""
         self._cache_valid, self._guarded_networks = False, None
 
     async def _sync_guard_table(self) -> None:
@@ -172,16 +176,16 @@ class WireGuardTunnel:
         self._wakeup.set()
 
     async def _remove_device(self) -> None:
-        """The device, then what watched over it: also what an earlier daemon left."""
+        """Remove the device and then its leak guard table, including any left by a previous daemon."""
         if self._applied is not None or self._guarded_networks != frozenset():
             await self._threads.run(partial(device.remove, self._name))
             await self._threads.run(partial(nft.apply_script, seal.delete_script(self._table)))
             self._applied, self._guarded_networks, self._local_address = None, frozenset(), ""
 
-    # -- in the background
+    # -- background task
 
     async def run(self, repair: Callable[[], Awaitable[None]]) -> None:
-        """Change keys when it is time, and have the networks repaired when the device is not as it was. For ever."""
+        """Rotate keys when due, and call `repair` whenever the device no longer matches the applied state. Runs forever."""
         while True:
             await wait_event(min(POLL_INTERVAL, self.keychain.seconds_until_due(self._rank)), self._wakeup)
             self._wakeup.clear()

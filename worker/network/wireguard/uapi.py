@@ -1,4 +1,4 @@
-"""The text protocol of WireGuard in user space (https://www.wireguard.com/xplatform/), over its UNIX socket."""
+"""Implements the text protocol of userspace WireGuard over its UNIX socket (https://www.wireguard.com/xplatform/)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _SOCKET_TIMEOUT = 5.0  # seconds
 
 
 def socket_path(interface: str) -> Path:
-    """Where the program that has the interface listens."""
+    """Return the path of the interface's control socket."""
     return _SOCKET_DIR / f"{interface}.sock"
 
 
@@ -42,7 +42,7 @@ def _change_lines(changes: WireGuardChanges) -> Iterator[str]:
 
 
 def parse_config(text: str) -> WireGuardConfig:
-    """The answer to get=1."""
+    """Parse the response to get=1."""
     private, port, key = b"", 0, ""
     remotes: dict[str, WireGuardPeer] = {}
     for line in text.splitlines():
@@ -70,12 +70,12 @@ def read_config(interface: str) -> WireGuardConfig:
 
 
 def apply_changes(interface: str, changes: WireGuardChanges) -> None:
-    """Raises Unavailable."""
+    """Apply the changes to the device. Raises Unavailable."""
     _request(interface, encode_set_request(changes))
 
 
 def server_pid(interface: str) -> int:
-    """The process that listens for the interface, 0 where there is none."""
+    """Return the PID of the process that listens on the interface's socket, or 0 if there is none."""
     with suppress(OSError), _connect(interface) as sock:
         return int.from_bytes(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)[:4], "little")
     return 0
@@ -93,7 +93,7 @@ def _connect(interface: str) -> socket.socket:
 
 
 def _request(interface: str, request: bytes) -> str:
-    """The answer without its last line, which says how it went."""
+    """Send a request and return the response without its final errno line. Raises Unavailable."""
     try:
         with _connect(interface) as sock:
             sock.sendall(request)

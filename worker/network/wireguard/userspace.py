@@ -1,10 +1,11 @@
-"""WireGuard in user space, where the kernel has none: a process per device that outlives the daemon, on a TUN device that outlives it.
+"""Runs wireguard-go if the kernel lacks WireGuard. The process outlives the daemon, and its TUN device outlives the process.
 
-The device stays while nobody serves it, so what is bound to it stays and waits, and nothing goes another way. Which process
-serves it, its socket tells: nothing has to be remembered. Blocking: for pool threads.
+The device persists while no process serves it, so the VXLAN devices bound to it remain and traffic cannot take another path. The
+control socket identifies the serving process, so no state is stored. All calls block and must run in a pool thread.
 
-The program writes packets to the device one by one, and each would pass firewall, VXLAN, bridge and TCP alone. So the device gathers
-those of a stream first (GRO), as the kernel's own WireGuard does: that saves more than VXLAN costs, and two thirds of the acknowledgements.
+wireguard-go writes packets one at a time, and each would traverse the firewall, VXLAN, bridge and TCP separately. The device
+therefore coalesces each stream's packets (GRO), as kernel WireGuard does. This saves more than VXLAN costs and eliminates two
+thirds of the ACKs.
 """
 
 from __future__ import annotations
@@ -31,16 +32,16 @@ PROGRAM = "wireguard-go"
 _TUN = Path("/dev/net/tun")
 _SET_INTERFACE, _SET_PERSISTENT = 0x400454CA, 0x400454CB
 _IFF_TUN, _IFF_NAPI, _IFF_NO_PI = 0x1, 0x10, 0x1000
-_GRO_FLUSH_TIMEOUT = 400_000  # nanoseconds that full TCP segments wait for the next one; the end of a message and all other packets go on at once
-_FIRST_BATCHING_RELEASE = "20230223"  # programs that name this release, or a later one, may expect a device with other flags: they open it themselves
+_GRO_FLUSH_TIMEOUT = 400_000  # nanoseconds that full TCP segments wait for the next; other packets are not delayed
+_FIRST_BATCHING_RELEASE = "20230223"  # this and later releases may need other device flags, so they open it themselves
 _MAX_LOG_SIZE = 1 << 20  # bytes
-_START_TIMEOUT, _STOP_TIMEOUT = 15.0, 2.0  # seconds that it may take
+_START_TIMEOUT, _STOP_TIMEOUT = 15.0, 2.0  # seconds
 
-_children: dict[int, subprocess.Popen[bytes]] = {}  # those of this daemon, to be waited for
+_children: dict[int, subprocess.Popen[bytes]] = {}  # started by this daemon and not yet reaped
 
 
 def create_tun(interface: str) -> None:
-    """Make the device. Raises Unsupported where this machine cannot."""
+    """Create a persistent TUN device. Raises Unsupported if wireguard-go or /dev/net/tun is missing."""
     if shutil.which(PROGRAM) is None or not _TUN.exists():
         missing = f"the program {PROGRAM} (install the package of that name)" if _TUN.exists() else f"{_TUN}"
         raise Unsupported(
@@ -52,7 +53,7 @@ def create_tun(interface: str) -> None:
 
 
 def ensure_running(interface: str, log: Path) -> bool:
-    """Have a process that serves the device; True where it had to be started. Raises Unavailable, with what it said."""
+    """Start wireguard-go unless it is running, and return whether it was started. Raises Unavailable with the process's output."""
     _reap()
     if uapi.server_pid(interface):
         return False
@@ -83,14 +84,14 @@ def ensure_running(interface: str, log: Path) -> bool:
 
 
 def trim_log(log: Path) -> None:
-    """The program writes a line for each packet that finds no way, as long as it lives."""
+    """Truncate an oversized log. wireguard-go logs a line for every packet that it cannot route."""
     with suppress(FileNotFoundError):
         if log.stat().st_size > _MAX_LOG_SIZE:
             os.truncate(log, 0)
 
 
 def remove(interface: str) -> None:
-    """End the process, then the device. Idempotent."""
+    """Stop the process, then delete the device. Idempotent."""
     if pid := uapi.server_pid(interface):
         _terminate(pid)
     _reap()
@@ -105,7 +106,7 @@ def _open_tun(stack: ExitStack, interface: str, flags: int) -> BinaryIO:
 
 
 def _open_with_gro(stack: ExitStack, command: str, interface: str) -> int | None:
-    """The device, open for the program so that it gathers; None where that cannot be had: then the program opens it itself."""
+    """Open the device with GRO enabled and return the descriptor, or None if wireguard-go has to open the device itself."""
     try:
         said = subprocess.run([command, "--version"], capture_output=True, timeout=_START_TIMEOUT, check=False).stdout
         release = re.match(rb"wireguard-go v?0\.0\.(\d{8})\s", said)
@@ -114,7 +115,7 @@ def _open_with_gro(stack: ExitStack, command: str, interface: str) -> int | None
         sysfs = open_detached_fs("sysfs")  # /sys may show the devices of another network namespace
         stack.callback(os.close, sysfs)
         Path(f"/proc/self/fd/{sysfs}/class/net/{interface}/gro_flush_timeout").write_text(str(_GRO_FLUSH_TIMEOUT))
-        return _open_tun(stack, interface, _IFF_NAPI).fileno()  # with packet information, which these releases expect
+        return _open_tun(stack, interface, _IFF_NAPI).fileno()  # these releases expect packet information
     except (OSError, subprocess.TimeoutExpired):
         return None
 
