@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import time
 
+from bench.daemons import BenchDaemon, run_dockerd, run_shoald
 from bench.figure import BenchResult, interleaved_medians
 from bench.memory import start_container
-from bench.peers import BenchDaemon, run_dockerd, run_shoald
 
 CONTAINERS = 100
 ROUND_SECONDS = 2.0

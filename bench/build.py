@@ -16,9 +16,9 @@ from http.server import BaseHTTPRequestHandler
 from itertools import count
 from pathlib import Path
 
-from bench.builds import BuildClients, build_clients, comparison_ms, has_plugin
+from bench.build_clients import BuildClients, build_clients, comparison_ms, has_plugin
+from bench.daemons import BenchDaemon, run_dockerd, run_shoald
 from bench.figure import BenchResult, interleaved_medians
-from bench.peers import BenchDaemon, run_dockerd, run_shoald
 from tests.harness.images import layer
 
 ROUNDS, CACHED_ROUNDS = 7, 31

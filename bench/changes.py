@@ -13,11 +13,11 @@ from statistics import median
 from typing import Any
 
 from bench.client import ApiClient, poll_until
+from bench.daemons import IMAGE, run_shoald
 from bench.figure import BenchResult
-from bench.peers import IMAGE, run_shoald
 from tests.harness.lab import ClusterLab, lab
 from tests.harness.services import SLEEP
-from tests.joins.cast import NetworkMember, list_members, service_vips
+from tests.joins.inventory import NetworkMember, list_members, service_vips
 from tests.joins.probes import Probes
 
 ROUNDS = 15

@@ -8,8 +8,8 @@ import sys
 import time
 from pathlib import Path
 
+from bench.daemons import IMAGE, USER_ENV, run_shoald
 from bench.figure import BenchResult, interleaved_medians
-from bench.peers import IMAGE, USER_ENV, run_shoald
 
 ROUNDS = 20
 COMMANDS = {"version": ("version",), "ps": ("ps",), "run_rm": ("run", "--rm", IMAGE, "true")}

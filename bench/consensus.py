@@ -10,8 +10,8 @@ from pathlib import Path
 
 from bench.figure import BenchResult
 from common.model import Task
-from manager.raft.log import RaftLog
 from manager.store.base import Put
+from manager.store.raft.log import RaftLog
 from manager.store.store import StateStore, open_store
 
 SEQUENTIAL_COMMITS = 500

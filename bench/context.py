@@ -11,9 +11,9 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from bench.builds import build_clients, comparison_ms, has_plugin
+from bench.build_clients import build_clients, comparison_ms, has_plugin
+from bench.daemons import BenchDaemon, run_dockerd, run_shoald
 from bench.figure import BenchResult, interleaved_medians
-from bench.peers import BenchDaemon, run_dockerd, run_shoald
 
 FILES, ROUNDS = 50_000, 3
 _PEER = "BuildKit"

@@ -21,8 +21,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from bench.daemons import IMAGE, USER_ENV, run_shoald
 from bench.figure import BenchResult, interleaved_medians
-from bench.peers import IMAGE, USER_ENV, run_shoald
 from bench.pull import journaled_disk
 
 SIZE, DATA, DATA_EXTENTS, ROUNDS = 5 * 10**9, 1 << 20, 4, 5

@@ -14,9 +14,9 @@ from bench.consensus import (
     measure_commit_rate,
 )
 from bench.figure import BenchResult
-from manager.etcd.client import EtcdClient
-from manager.etcd.log import EtcdLog
-from manager.etcd.wire import put_op
+from manager.store.etcd.client import EtcdClient
+from manager.store.etcd.log import EtcdLog
+from manager.store.etcd.wire import put_op
 from manager.store.store import open_store
 from tests.harness.etcd import etcd
 

@@ -30,14 +30,14 @@ from bench.client import ApiClient, poll_until
 from bench.figure import BenchResult
 from bench.hollow_workers import hollow_node_id
 from common.identity.identity import standalone_identity
-from common.identity.start import ManagerStart
-from common.identity.start import encode as encode_start
+from common.identity.manager_start import ManagerStart
+from common.identity.manager_start import encode as encode_start
 from common.model import SECOND, Cluster, Node
 from common.model.node import DispatcherConfig
 from common.settings import Settings, encode
-from manager.raft.log import RaftLog
 from manager.state.bootstrap import bootstrap_changes
 from manager.store.base import Put
+from manager.store.raft.log import RaftLog
 from manager.store.store import open_store
 
 MANAGER = "manager"

@@ -16,19 +16,19 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from bench.alone import StaticMembership
+from bench.static_membership import StaticMembership
 from common.errors import NotFound
 from common.model import Network, Task, WireGuard
+from common.protocol.wire import Assignments, Complete, FromManager, Peer, ServiceEndpoint
 from common.settings import Settings
-from common.wire import Assignments, Complete, FromManager, Peer, ServiceEndpoint
+from worker.agent.assignment_processor import AssignmentProcessor
+from worker.agent.base import ContainerPhase, ObservedContainer
+from worker.agent.client import ManagerSession
+from worker.agent.dialer import ManagerDialer
+from worker.agent.logs import LogSender
 from worker.network.base import ClusterNetworks
+from worker.proxy.plan import ProxyInputs
 from worker.runtime.base import LogReader
-from worker.session.base import ContainerPhase, ObservedContainer
-from worker.session.client import ManagerSession
-from worker.session.dialing import ManagerDialer
-from worker.session.intake import AssignmentProcessor
-from worker.session.logs import LogSender
-from worker.web.plan import ProxyInputs
 
 CONNECT_BATCH_SIZE = 50
 REPORT_INTERVAL = 0.02  # seconds

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 import structlog
 
 from bench.figure import BenchResult, format_json_line, format_table
-from bench.needs import missing_programs
+from bench.requirements import missing_programs
 
 BENCHMARKS = (
     "start",

@@ -23,13 +23,13 @@ from bench.consensus import PROPOSERS, measure_commit_latency, measure_commit_ra
 from bench.etcd_log import measure_put_latency, measure_put_rate
 from bench.figure import BenchResult
 from bench.main import log_to_stderr
-from common import http
+from common.api import http
 from common.identity import Identity
 from common.identity.tls import Tls, peer_from_request
-from manager.etcd.client import EtcdClient
-from manager.raft.joining import become_member, join_route
-from manager.raft.log import RaftLog
-from manager.raft.peers import Peers
+from manager.store.etcd.client import EtcdClient
+from manager.store.raft.joining import become_member, join_route
+from manager.store.raft.log import RaftLog
+from manager.store.raft.peers import Peers
 from manager.store.store import StateStore, open_store
 from tests.harness.etcd import etcd
 from tests.harness.identities import RootIssuer

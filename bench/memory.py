@@ -6,8 +6,8 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+from bench.daemons import IMAGE, SWARM_INIT_REQUEST, BenchDaemon, run_dockerd, run_shoald
 from bench.figure import BenchResult
-from bench.peers import IMAGE, SWARM_INIT_REQUEST, BenchDaemon, run_dockerd, run_shoald
 
 CONTAINERS = 50
 STABLE_THRESHOLD = 0.02  # relative change per second below which memory counts as stable

@@ -14,11 +14,11 @@ import time
 from ipaddress import ip_address, ip_network
 
 from bench.figure import BenchResult
-from bench.ways import NetworkPath, measure_round_trip, measure_throughput
+from bench.network_paths import NetworkPath, measure_round_trip, measure_throughput
 from common.ids import object_id
 from common.model import Network, NetworkSpec
 from common.model.network import IPAM, IPAMPool
-from common.wire import Peer
+from common.protocol.wire import Peer
 from examples.lab.host import Host
 from tests.harness.lab import ClusterLab, lab
 from tests.harness.networks import NetworkTestbed, network_testbed, static_attachment

@@ -20,8 +20,8 @@ from pathlib import Path
 
 import zstandard
 
+from bench.daemons import BenchDaemon, run_dockerd, run_shoald
 from bench.figure import BenchResult, interleaved_medians
-from bench.peers import BenchDaemon, run_dockerd, run_shoald
 from tests.harness.daemon import Daemon
 from tests.harness.images import archive, layer
 from tests.harness.machine import run

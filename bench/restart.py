@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import time
 
+from bench.daemons import run_shoald
 from bench.figure import BenchResult, interleaved_medians
 from bench.memory import start_container
-from bench.peers import run_shoald
 from tests.harness.daemon import Daemon
 
 CONTAINERS = 300

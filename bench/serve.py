@@ -19,9 +19,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from bench.daemons import run_shoald
 from bench.figure import BenchResult, interleaved_medians
-from bench.peers import run_shoald
-from common import grants
+from common.auth import grants
 from common.identity.tls import Tls
 from tests.harness.daemon import Daemon
 from tests.harness.identities import RootIssuer
@@ -192,12 +192,12 @@ async def _serve(folder: Path, port: int) -> None:
 
     from common.identity import Identity
     from common.settings import Settings
+    from worker.host.events import EventBus
+    from worker.images.p2p.downloads import ActiveDownloads
+    from worker.images.p2p.inventory import BlobInventory
+    from worker.images.p2p.locator import BlobLocator
+    from worker.images.p2p.server import PeerServer
     from worker.images.store import LocalImages
-    from worker.node.events import EventBus
-    from worker.sharing.arrivals import ActiveDownloads
-    from worker.sharing.inventory import BlobInventory
-    from worker.sharing.questions import BlobLocator
-    from worker.sharing.server import PeerServer
 
     parts = LocalImages(Settings(root=folder / "node"), EventBus()).components
     parts.layout.create_directories()

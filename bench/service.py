@@ -6,8 +6,8 @@ import time
 from typing import Any
 
 from bench.client import poll_until
+from bench.daemons import BenchDaemon, run_dockerd, run_shoald
 from bench.figure import BenchResult, interleaved_medians
-from bench.peers import BenchDaemon, run_dockerd, run_shoald
 
 TASKS = 100
 ROUNDS = 3

@@ -8,8 +8,8 @@ import time
 from pathlib import Path
 
 from bench.client import poll_until
+from bench.daemons import USER_ENV, BenchDaemon, run_dockerd, run_shoald
 from bench.figure import BenchResult
-from bench.peers import USER_ENV, BenchDaemon, run_dockerd, run_shoald
 from bench.service import service_spec
 
 SERVICES = 200

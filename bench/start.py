@@ -8,10 +8,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from bench import bare
+from bench import bare_runtime
 from bench.client import ApiClient
+from bench.daemons import IMAGE, USER_ENV, BenchDaemon, run_dockerd, run_shoald
 from bench.figure import BenchResult, interleaved_medians
-from bench.peers import IMAGE, USER_ENV, BenchDaemon, run_dockerd, run_shoald
 
 ROUNDS = 20
 CONCURRENT_STARTS = 16
@@ -20,13 +20,13 @@ REPO = Path(__file__).resolve().parents[1]
 
 def main() -> list[BenchResult]:
     with run_shoald() as (ours, daemon), run_dockerd() as theirs:
-        figures = _against_bare(ours, bare.BorrowedBundle(ours, daemon.state))
+        figures = _against_bare(ours, bare_runtime.BorrowedBundle(ours, daemon.state))
         if theirs is not None:
             figures += _against_docker(ours, theirs)
         return figures
 
 
-def _against_bare(ours: BenchDaemon, bundle: bare.BorrowedBundle) -> list[BenchResult]:
+def _against_bare(ours: BenchDaemon, bundle: bare_runtime.BorrowedBundle) -> list[BenchResult]:
     with bundle:
         ours_ms, bare_ms = interleaved_medians(ROUNDS, lambda: time_create_start(ours), bundle.time_create_start)
         many, bare_many = interleaved_medians(

@@ -11,9 +11,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from bench.builds import BuildClients, build_clients, comparison_ms, has_plugin
+from bench.build_clients import BuildClients, build_clients, comparison_ms, has_plugin
+from bench.daemons import IMAGE, run_dockerd, run_shoald
 from bench.figure import BenchResult, interleaved_medians
-from bench.peers import IMAGE, run_dockerd, run_shoald
 
 ROUNDS = 5
 _FILES_PER_SERVICE = 30

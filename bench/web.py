@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Any
 
 from bench.client import poll_until
+from bench.daemons import BenchDaemon, run_shoald
 from bench.figure import BenchResult, interleaved_medians
-from bench.peers import BenchDaemon, run_shoald
 from tests.harness.daemon import Daemon
-from worker.web.authority import make_placeholder_certificate
+from worker.proxy.local_ca import make_placeholder_certificate
 
 ROUNDS = 11
 TASKS = 2

@@ -145,7 +145,7 @@ NODE = {
     "demote": CommandEntry(f"{_NODE}.role:demote", "Make managers workers"),
     "inspect": CommandEntry(f"{_NODE}.inspect:inspect", "Show details of nodes"),
     "ls": CommandEntry(f"{_NODE}.ls:ls", "List the nodes of the swarm"),
-    "ok-to-stop": CommandEntry(f"{_NODE}.absence:ok_to_stop", "Say whether a node may be stopped or rebooted now"),
+    "ok-to-stop": CommandEntry(f"{_NODE}.ok_to_stop:ok_to_stop", "Say whether a node may be stopped or rebooted now"),
     "promote": CommandEntry(f"{_NODE}.role:promote", "Make workers managers"),
     "ps": CommandEntry(f"{_NODE}.ps:ps", "List the tasks on nodes, this one by default"),
     "rebalance": CommandEntry(

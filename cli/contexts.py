@@ -12,8 +12,8 @@ from __future__ import annotations
 
 import os
 
-from cli.api.documents import decode
 from cli.api.errors import CliError
+from cli.api.fastjson import decode
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -130,7 +130,7 @@ def _parse_json(data: bytes) -> Any:
     try:
         return decode(data)
     except ValueError:
-        from common.textfiles import decode_text as text_of
+        from common.fs.textfiles import decode_text as text_of
 
         return decode(text_of(data).encode())
 

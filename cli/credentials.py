@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 from cli.api.errors import CliError
 from cli.flags import grammar
-from common.textfiles import read_text
+from common.fs.textfiles import read_text
 
 DOCKER_HUB_SERVER = "https://index.docker.io/v1/"
 _TOKEN_USERNAME = "<token>"

@@ -8,10 +8,10 @@ import sys
 from cli import catalog
 from cli.api.errors import EXIT_INTERRUPTED, CliError
 from cli.endpoint import ConnectionOptions
-from cli.flags import quick
+from cli.escape import escape_multiline
+from cli.flags import fast_parser
 from cli.flags.grammar import Context, UsageError, command, current_invocation, option
 from cli.session import Session
-from cli.visible import escape_multiline
 from common.version import VERSION
 
 TYPE_CHECKING = False
@@ -79,10 +79,10 @@ def run(args: list[str]) -> int:
 def _dispatch(args: list[str]) -> int:
     try:
         context = _parse_args(args)
-    except quick.FallbackToClick:
-        from cli import full
+    except fast_parser.FallbackToClick:
+        from cli import click_parser
 
-        return full.run(full.create_root_group(options), args)
+        return click_parser.run(click_parser.create_root_group(options), args)
     if context is None:
         print(f"Shoal version {VERSION}")
     else:
@@ -92,9 +92,9 @@ def _dispatch(args: list[str]) -> int:
 
 def _parse_args(args: list[str]) -> Context | None:
     """Parse the command line with the fast parser. Return None for --version. Raises FallbackToClick."""
-    given, rest = quick.split_options(options, args)
+    given, rest = fast_parser.split_options(options, args)
     found = Context(options, {}, None, "shoal")
-    quick.fill_params(options, given, found)
+    fast_parser.fill_params(options, given, found)
     if found.params["version"]:
         return None
     table, path = catalog.ROOT, "shoal"
@@ -105,9 +105,9 @@ def _parse_args(args: list[str]) -> Context | None:
             break
         path = f"{path} {name}"
         if isinstance(entry.target, str):
-            return quick.parse_command(catalog.load_command(entry), rest, options.function(**found.params), path)
+            return fast_parser.parse_command(catalog.load_command(entry), rest, options.function(**found.params), path)
         table = entry.target
-    raise quick.FallbackToClick
+    raise fast_parser.FallbackToClick
 
 
 def _report_error(message: str, code: int) -> int:

@@ -55,7 +55,7 @@ class Settings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", forbid_u
     oidc_issuer: str = ""  # OpenID Connect provider for cluster users; empty: none
     oidc_client: str = "shoal"
     oidc_secret: str = ""  # path of the client secret; empty for a public client
-    oidc_groups: list[str] = []  # GROUP=ROLE or GROUP=deploy:STACK:STACK (common/groups.py)
+    oidc_groups: list[str] = []  # GROUP=ROLE or GROUP=deploy:STACK:STACK (common/auth/oidc_groups.py)
     oidc_groups_claim: str = "groups"
     oidc_name_claim: str = "preferred_username"
     oidc_scopes: list[str] = []  # empty: the standard scopes that the provider supports

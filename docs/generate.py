@@ -13,12 +13,12 @@ import click  # noqa: E402  # the project's folder has to be on the path first
 import msgspec  # noqa: E402
 
 from cli.catalog import ROOT, CommandEntry, load_command  # noqa: E402
+from cli.click_parser import ClickCommand  # noqa: E402
 from cli.flags.grammar import Command  # noqa: E402
-from cli.full import ClickCommand  # noqa: E402
 from cli.main import options  # noqa: E402
-from common import rights  # noqa: E402
-from common.caller import DEPLOY, METRICS, VIEW  # noqa: E402
-from common.kinds import KIND_PERMISSIONS, NO_ACCESS  # noqa: E402
+from common.auth import route_policy  # noqa: E402
+from common.auth.caller import DEPLOY, METRICS, VIEW  # noqa: E402
+from common.auth.role_permissions import KIND_PERMISSIONS, NO_ACCESS  # noqa: E402
 from common.settings import Settings  # noqa: E402
 from shoal.settings import SETTING_HELP  # noqa: E402
 
@@ -94,7 +94,7 @@ def _kinds() -> Iterator[str]:
 
 
 def _routes() -> Iterator[str]:
-    for route, roles in sorted(rights.ROUTE_POLICY.items(), key=lambda item: item[0].split()[::-1]):
+    for route, roles in sorted(route_policy.ROUTE_POLICY.items(), key=lambda item: item[0].split()[::-1]):
         marks = " | ".join("✓" if role in roles else "" for role in (DEPLOY, VIEW, METRICS))
         if not route.startswith("*"):  # its routes are here themselves
             yield f"| `{route}` | {marks} |\n"

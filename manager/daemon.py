@@ -15,43 +15,43 @@ from aiohttp import web
 
 from common.errors import Conflict
 from common.identity import Identity
-from common.identity.start import ManagerStart
+from common.identity.manager_start import ManagerStart
 from common.identity.tls import Tls
 from common.log import set_log_node
 from common.model import Cluster
 from common.model.node import RaftConfig
 from common.settings import Settings
 from manager.api.context import Context
+from manager.api.oidc import OidcApi
 from manager.api.routes import peer_routes, routes
 from manager.api.server import create_local_app, create_peer_app, serve, serve_peers
-from manager.api.signin import OidcApi
 from manager.api.tickets import TicketsApi
-from manager.autoscale.autoscaler import Autoscaler
-from manager.backup.endpoints import ClusterBackupEndpoints
-from manager.certificates.certifier import CertificateController
-from manager.certificates.endpoints import WebSettingsApi
-from manager.collector import run_periodic_gc
+from manager.controllers.autoscale.autoscaler import Autoscaler
+from manager.controllers.certificates.controller import CertificateController
+from manager.controllers.certificates.endpoints import WebSettingsApi
+from manager.controllers.gitops import GitOpsController
+from manager.controllers.members import ConsensusGroup, MembershipController
+from manager.controllers.notifications.endpoints import ReceiversApi
+from manager.controllers.notifications.notifier import Notifier
+from manager.controllers.registry_credentials.endpoints import RegistryCredentialsApi
+from manager.controllers.registry_credentials.refresher import CredentialRefresher
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.following import GitOpsController
-from manager.logins.endpoints import RegistryCredentialsApi
-from manager.logins.keeper import CredentialRefresher
+from manager.dispatcher.remote.managers import ConnectedManagers, NoManagers
+from manager.dispatcher.usage.recorder import UsageRecorder
+from manager.gc_tuning import run_periodic_gc
+from manager.local_daemon import LocalDaemonClient
+from manager.log_backend import LogBackend, SetSnapshotPolicy, log_keys, open_log
 from manager.loops.all import all_loops
 from manager.loops.driver import LoopDriver
-from manager.members import ConsensusGroup, MembershipController
 from manager.metrics import LatencyHistograms, MetricsEndpoint
-from manager.migration.endpoints import MigrationEndpoints
-from manager.migration.following import StoreRedirect, poll_store_location, serve_across_migrations
-from manager.migration.places import StoreLocation
-from manager.notices.endpoints import ReceiversApi
-from manager.notices.messenger import Notifier
-from manager.opening import LogBackend, SetSnapshotPolicy, log_keys, open_log
-from manager.ownnode import LocalDaemonClient
-from manager.remote.managers import ConnectedManagers, NoManagers
+from manager.recovery.backup.endpoints import ClusterBackupEndpoints
+from manager.recovery.migration.endpoints import MigrationEndpoints
+from manager.recovery.migration.store_location import StoreLocation
+from manager.recovery.migration.switchover import StoreRedirect, poll_store_location, serve_across_migrations
 from manager.state.bootstrap import bootstrap_changes, check_cluster_membership, describe_local_node
 from manager.state.vault import Vault
 from manager.store.store import StateStore, open_store
-from manager.usage.recorder import UsageRecorder
-from manager.validation.releases import has_emptied_gated_kind
+from manager.validation.version_skew import has_emptied_gated_kind
 
 log = structlog.get_logger()
 

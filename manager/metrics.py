@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from aiohttp import web
 
-from common.metrics import CONTENT_TYPE, Histogram, MetricsPage
+from common.api.metrics import CONTENT_TYPE, Histogram, MetricsPage
 from common.model import (
     Cluster,
     Config,
@@ -24,22 +24,22 @@ from common.model import (
     VolumeHome,
     WebCertificate,
 )
-from manager.autoscale.asking import autoscaled_services
+from manager.controllers.autoscale.metrics import autoscaled_services
+from manager.controllers.members import ConsensusGroup
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.loops.base import Loop, Requeue
 from manager.loops.driver import LoopDriver
-from manager.members import ConsensusGroup
-from manager.scheduler.copies import has_current_replica
+from manager.scheduling.scheduler.replicas import has_current_replica
+from manager.state.canary import awaits_approval
 from manager.state.lookup import node_name
 from manager.state.runs import COMPLETE, last_run_error
 from manager.state.slots import is_job
-from manager.state.tally import TaskCounts, count_service_tasks
-from manager.state.trials import awaits_approval
+from manager.state.task_counts import TaskCounts, count_service_tasks
 from manager.store.base import Change, Store, StoredObject, View
 
 if TYPE_CHECKING:
-    from manager.raft.numbers import RaftStats
-    from manager.raft.peers.peers import TransportStats
+    from manager.store.raft.peers.peers import TransportStats
+    from manager.store.raft.stats import RaftStats
 
 METRICS_PATH = "/shoal/v1/metrics"
 # Zero counts are exported too, because an alert does not fire on a missing series.

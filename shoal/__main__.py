@@ -60,7 +60,7 @@ def _optimize_imports() -> None:
     """Cut a daemon's startup time and memory. Garbage collection stays off during imports, which produce no garbage.
 
     structlog imports rich for colored tracebacks if it is installed, at 4 MB per daemon. aiohttp loads the system CAs twice for
-    default contexts that Shoal never uses (common/trust.py), at 2 MB and a sixth of the startup time.
+    default contexts that Shoal never uses (common/net/tls_trust.py), at 2 MB and a sixth of the startup time.
     """
     gc.disable()
     sys.modules["rich"] = None  # type: ignore[assignment]
@@ -85,7 +85,7 @@ def _dispatch() -> int:
 
         return manager_main(sys.argv[2:])
     if word == "relay":
-        from worker.relay.process import main as relay
+        from worker.network.relay.process import main as relay
 
         return relay(sys.argv[2:])
     return main()

@@ -21,15 +21,16 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from common import asyncio311, limits
-from common.durable import write_file
+from common import limits
+from common.aio import asyncio311
+from common.aio.supervise import supervise
 from common.errors import Conflict, ShoalError, Unavailable, leaf_exceptions
+from common.fs.durable import write_file
 from common.identity import Identity, IdentityFile
-from common.lasting import supervise
 from common.log import configure
 from common.masking import mask_arguments, mask_nested
 from common.settings import Settings, decode, encode
-from shoal import memory, stored
+from shoal import data_format, memory
 from shoal.settings import load_settings
 from shoal.supervisor import ManagerSupervisor
 
@@ -58,7 +59,7 @@ def main(argv: Sequence[str]) -> int:
         _raise_nofile_limit()
         memory.limit_malloc_arenas()
         with _lock_directory("root", settings.root, _ROOT_MODE), _lock_directory("state", settings.state, _STATE_MODE):
-            stored.check_data_format(settings.root)
+            data_format.check_data_format(settings.root)
             file = IdentityFile(settings.root)
             asyncio311.patch_asyncio()
             asyncio.run(_run_until_signal(_run_node(settings, file, file.load())))
@@ -79,7 +80,7 @@ def _raise_nofile_limit() -> None:
 
 def manager_main(argv: Sequence[str]) -> int:
     """Run the manager child: `python -m shoal manager SETTINGS-FILE PARENT`. It exits when its parent does, for any reason."""
-    from common.identity.start import decode as decode_start
+    from common.identity.manager_start import decode as decode_start
     from manager.daemon import run
 
     _enable_gc()
@@ -128,7 +129,7 @@ async def _run_node(settings: Settings, file: IdentityFile, identity: Identity) 
 
 async def _read_identity_updates() -> AsyncIterator[Identity]:
     """Yield the updated identities that the parent sends on stdin."""
-    from common.identity.start import decode as decode_start
+    from common.identity.manager_start import decode as decode_start
 
     reader = asyncio.StreamReader(limit=_MAX_IDENTITY_LINE)
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)

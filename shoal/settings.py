@@ -17,18 +17,19 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from common import limits, needs
+from common import limits
+from common.auth.oidc_groups import parse_group_mapping as parse_grant
 from common.errors import InvalidArgument
-from common.groups import parse_group_mapping as parse_grant
+from common.fs.textfiles import read_text
+from common.host import requirements
+from common.host.subids import resolve_subids
 from common.identity.file import is_in_cluster
-from common.meant import closest_match
-from common.registry_address import listen_addresses
+from common.net.registry_address import listen_addresses
+from common.net.store_address import check_store
 from common.settings import Settings, convert, group_id
-from common.store_address import check_store
-from common.subids import resolve_subids
-from common.textfiles import read_text
+from common.text.suggest import closest_match
 from common.version import VERSION
-from common.webpages import is_loopback
+from common.web.origin_checks import is_loopback
 
 DEFAULT_CONFIG_FILE = Path("/etc/shoal/shoald.toml")
 _CACHE_NAME_PATTERN = re.compile(r"[a-z0-9]+([._-][a-z0-9]+)*")  # becomes the first component of its repository names
@@ -232,7 +233,7 @@ def validate_settings(settings: Settings) -> Settings:
             raise InvalidArgument(f"invalid tls name {name!r}: a host name or an address without a port is needed")
     if settings.root == Path("/"):  # the daemon makes its root inaccessible to other users
         raise InvalidArgument("root is a folder of Shoal's own, not /: choose another one by --root")
-    needs.check_requirements(settings)
+    requirements.check_requirements(settings)
     group_id(settings.group)
     resolve_subids(settings.userns_remap)
     _check_choice("default-cgroupns-mode", settings.default_cgroupns_mode, ("", "private", "host"))

@@ -13,11 +13,11 @@ from contextlib import suppress
 import structlog
 from msgspec.structs import replace
 
-from common.backoff import Backoff
+from common.aio.backoff import Backoff
+from common.aio.timeouts import wait_event
 from common.identity import Identity
-from common.identity.start import ManagerStart, encode, encode_update
+from common.identity.manager_start import ManagerStart, encode, encode_update
 from common.settings import Settings
-from common.within import wait_event
 
 log = structlog.get_logger()
 _RESTART_BACKOFF = 0.5, 10.0  # seconds: initial, maximum

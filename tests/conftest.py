@@ -13,7 +13,7 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
-from common import asyncio311
+from common.aio import asyncio311
 
 asyncio311.patch_asyncio()
 

@@ -1,4 +1,3 @@
-"""The worker runs containers on every node: it serves the Docker Engine API and executes the tasks that managers assign.
+"""Implements shoald, the daemon that runs on every node: the Engine API, containers, images, networks and volumes."""
 
-worker/daemon.py wires the subpackages together and is the best place to start reading.
-"""
+__path__.append(f"{__path__[0]}/compat")  # see worker/compat/__init__.py

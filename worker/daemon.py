@@ -15,13 +15,17 @@ from typing import TYPE_CHECKING
 import structlog
 from aiohttp import web
 
-from common.lasting import supervise
+from common.aio.supervise import supervise
 from common.settings import Settings
+from worker.agent.client import ManagerSession
+from worker.agent.metrics import SessionMetrics
+from worker.agent.task_volumes import TaskVolumes
+from worker.agent.usage import UsageReporter
+from worker.agent.volume_removal import VolumeRemover
 from worker.api import (
-    absent,
     address,
     archive,
-    authority,
+    backup_targets,
     backups,
     build,
     checkup,
@@ -30,63 +34,59 @@ from worker.api import (
     dashboard,
     doctor,
     execs,
+    git_project,
     images,
     metrics,
     networks,
     registries,
-    registry,
-    repository,
+    registry_admin,
     server,
     streams,
     swarm,
     system,
-    targets,
+    unsupported,
     volumes,
+    web_ca,
 )
 from worker.api.audit import AuditLog, create_audit_queue
-from worker.api.confined import DeployAccessControl
+from worker.api.auth import ApiAuthenticator, authenticate_local
+from worker.api.deploy_access import DeployAccessControl
+from worker.api.diagnostics.runner import NodeChecker
 from worker.api.events import relay_cluster_events
-from worker.api.page import PublicEndpoints
-from worker.api.places import AttachmentClient
+from worker.api.network_attachments import AttachmentClient
+from worker.api.public_endpoints import PublicEndpoints
 from worker.api.registry_managers import RetryingManagerClient
-from worker.api.roles import ApiAuthenticator, authenticate_local
 from worker.api.tls import ApiTls
-from worker.backups import telling
-from worker.backups.part import BackupService
-from worker.build.builder import LocalBuilder
-from worker.checkup.checkup import NodeChecker
-from worker.copies.part import VolumeReplicator
+from worker.api.tunnel import listing, ok_to_stop, usage
+from worker.api.tunnel.pool import TunnelPool
+from worker.api.tunnel.proxy import TunnelProxy
+from worker.api.tunnel.remote_backups import BackupRouter, PeerBackupHandler
+from worker.api.tunnel.server import run_tunnel_server
+from worker.builder.builder import LocalBuilder
 from worker.engine.containers import Containers
 from worker.engine.lifecycle.execs import ExecManager
+from worker.host.events import EventBus
+from worker.host.node import Engine
+from worker.images.p2p.sharing import BlobSharing
+from worker.images.registry.registry import Registry
 from worker.images.store import LocalImages
-from worker.lease.asking import PeerLeaseClient
-from worker.lease.lease import VolumeLease
-from worker.lease.promises import PeerLeaseServer
+from worker.membership.authenticator import UserAuthenticator
 from worker.membership.lifecycle import SwarmLifecycle
-from worker.membership.manager import ManagerApi
+from worker.membership.manager_api import ManagerApi
 from worker.membership.membership import Membership
-from worker.membership.users import UserAuthenticator
 from worker.network.assembly.networks import LocalNetworks
 from worker.network.kernel import nft
-from worker.node.events import EventBus
-from worker.node.node import Engine
-from worker.registry.registry import Registry
 from worker.runtime.conmon import ConmonRuntime
-from worker.session.client import ManagerSession
-from worker.session.homes import TaskVolumes
-from worker.session.leaving import VolumeRemover
-from worker.session.measures import SessionMetrics
-from worker.session.usage import UsageReporter
-from worker.sharing.sharing import BlobSharing
-from worker.tunnel import absence, listing, usage
-from worker.tunnel.pool import TunnelPool
-from worker.tunnel.proxy import TunnelProxy
-from worker.tunnel.server import run_tunnel_server
-from worker.tunnel.volumes import BackupRouter, PeerBackupHandler
+from worker.storage.backups import status
+from worker.storage.backups.service import BackupService
+from worker.storage.fencing.lease import VolumeLease
+from worker.storage.fencing.peer_lease_client import PeerLeaseClient
+from worker.storage.fencing.peer_lease_server import PeerLeaseServer
+from worker.storage.replication.replicator import VolumeReplicator
 from worker.volumes.local import LocalVolumes
 
 if TYPE_CHECKING:
-    from worker.distribution.distribution import Distribution
+    from worker.images.distribution.distribution import Distribution
 
 log = structlog.get_logger()
 
@@ -201,7 +201,7 @@ async def _open_engine(settings: Settings, manager: ManagerApi, membership: Memb
 
 
 def _create_distribution(parts: Engine) -> Distribution:
-    from worker.distribution.distribution import Distribution
+    from worker.images.distribution.distribution import Distribution
 
     return Distribution(parts.settings, parts.images, parts.sharing, parts.registry)
 
@@ -220,34 +220,34 @@ def local_only_routes(
     own = saving.backups
 
     def render_volume_metrics() -> bytes:
-        return telling.backup_metrics(saving.scheduler.active_plans()).render() + copies.collect_metrics().render()
+        return status.backup_metrics(saving.scheduler.active_plans()).render() + copies.collect_metrics().render()
 
     anywhere = BackupRouter(backups.LocalBackupExecutor(own), own.targets, manager, pool, lambda: membership.node_id)
     return [
         *metrics.routes(engine, manager, membership, measures, render_volume_metrics),
         *checkup.routes(engine, manager, health),
         *listing.routes(manager, pool),
-        *absence.routes(manager, pool),
+        *ok_to_stop.routes(manager, pool),
         *usage.ClusterUsage(manager, pool).routes(),
         *backups.backup_routes(anywhere),
-        *targets.TargetEndpoints(own, manager, membership).routes(),
+        *backup_targets.TargetEndpoints(own, manager, membership).routes(),
     ]
 
 
 def _shared_routes(engine: Engine, manager: ManagerApi, membership: Membership) -> list[web.RouteDef]:
     modules = (archive, build, containers, execs, images, streams, usage)
     return [
-        *absent.routes(),
+        *unsupported.routes(),
         *registries.routes(engine, manager),
-        *registry.routes(engine.registry.metadata),
+        *registry_admin.routes(engine.registry.metadata),
         *chain.from_iterable(module.routes(engine) for module in modules),
         *volumes.routes(engine, manager),
         *system.routes(engine, manager, membership),
         *address.routes(engine.settings, membership),
-        *authority.routes(engine),
+        *web_ca.routes(engine),
         *networks.routes(engine, manager),
         *doctor.routes(engine, manager),
-        *repository.routes(engine),
+        *git_project.routes(engine),
         *dashboard.routes(engine),
         *swarm.routes(SwarmLifecycle(engine.settings, membership, manager)),
         *cluster.routes(engine, manager),

@@ -6,8 +6,8 @@ Paths carry no API version unless DOCKER_API_VERSION is set, so the daemon respo
 from __future__ import annotations
 
 from cli.api.connection import Connection, connect
-from cli.api.documents import encode
 from cli.api.errors import ApiError, ConnectError
+from cli.api.fastjson import encode
 from cli.api.response import Response
 from cli.api.urls import with_query
 

@@ -133,9 +133,9 @@ def tls_context(tls: TlsConfig) -> ssl.SSLContext:
     """Create the client's TLS context. Raises OSError or ssl.SSLError."""
     import ssl
 
-    from common import trust
+    from common.net import tls_trust
 
-    context = trust.create_client_context(tls.ca)
+    context = tls_trust.create_client_context(tls.ca)
     if not tls.verify:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from cli.api.documents import decode
 from cli.api.errors import ApiError, ConnectError
+from cli.api.fastjson import decode
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -13,10 +13,10 @@ from types import MappingProxyType
 from typing import BinaryIO, NamedTuple
 
 from cli.api.errors import CliError
-from cli.build.folder import TAR_END, ContextDirectory, single_file_archive
+from cli.build.directory import TAR_END, ContextDirectory, single_file_archive
 from cli.show.files import read_chunks
 from common.errors import InvalidArgument
-from common.gitsource import (
+from common.fs.gitsource import (
     GIT_MISSING,
     GitSource,
     check_commit,

@@ -32,6 +32,8 @@ def run_completion(options: grammar.Command) -> int:
     """Handle the completion request found in the environment. `options` declares the global options."""
     from click.shell_completion import shell_complete
 
-    from cli import full
+    from cli import click_parser
 
-    return shell_complete(full.create_root_group(options), {}, "shoal", COMPLETE_ENV_VAR, os.environ[COMPLETE_ENV_VAR])
+    return shell_complete(
+        click_parser.create_root_group(options), {}, "shoal", COMPLETE_ENV_VAR, os.environ[COMPLETE_ENV_VAR]
+    )

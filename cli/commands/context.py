@@ -7,16 +7,16 @@ from typing import Any
 
 from cli import contexts
 from cli.api.errors import CliError
-from cli.contextfile import unpack_context
+from cli.context_archive import unpack_context
 from cli.endpoint import DEFAULT_HOST, context_name, parse_daemon_address
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import format_option, list_format_option, name_argument, names_argument
 from cli.flags.types import ValueType
 from cli.session import Session
-from cli.show.detail import print_objects
 from cli.show.files import open_input
 from cli.show.listing import Columns, print_list
+from cli.show.objects import print_objects
 from common.notation.fields import parse_bool_field, parse_fields
 
 _MAX_IMPORT_SIZE = 4 << 20  # bytes

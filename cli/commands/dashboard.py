@@ -17,7 +17,7 @@ from cli.session import Session
 def dashboard(session: Session, no_browser: bool, port: int) -> None:
     """Opens the browser on a page that shows the cluster and changes it. This command serves the page, on 127.0.0.1 only, until Ctrl-C.
     Its address is good for one browser, and for 5 minutes."""
-    from cli.dashboard.running import run_dashboard
+    from cli.dashboard.runner import run_dashboard
 
     name = context_name(session.connection_options.context, session.connection_options.host)
     run_dashboard(

@@ -37,7 +37,7 @@ def login(session: Session, username: str, password: str, password_stdin: bool, 
     if server.startswith("tcp://"):
         if username or password or password_stdin:
             raise grammar.UsageError("a cluster's provider asks for the account itself: leave it out")
-        from cli.signin import sign_in
+        from cli.oidc_login import sign_in
 
         sign_in(server, session.connection_options)
         return

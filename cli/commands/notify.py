@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from cli.api.urls import object_path
+from cli.escape import escape_controls
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, name_argument, names_argument, quiet_option
 from cli.flags.types import DURATION
 from cli.session import Session
-from cli.show.detail import for_each_name
 from cli.show.files import read_input_text
 from cli.show.listing import Columns, print_list
-from cli.show.trouble import format_retry_status
+from cli.show.objects import for_each_name
+from cli.show.retry_status import format_retry_status
 from cli.show.units import format_timestamp_age
-from cli.visible import escape_controls
 
 _RECEIVERS_PATH = "shoal/v1/cluster/receivers"
 _RECEIVER_TYPES = ("webhook", "slack", "ntfy", "mail")

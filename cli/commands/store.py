@@ -20,9 +20,9 @@ from cli.flags.shared import (
 )
 from cli.flags.types import LABEL
 from cli.session import Session
-from cli.show.detail import for_each_name, print_objects
 from cli.show.files import open_input
 from cli.show.listing import Columns, format_labels, print_list
+from cli.show.objects import for_each_name, print_objects
 from cli.show.units import format_timestamp_age
 
 COLUMNS: Columns = {

@@ -9,17 +9,17 @@ from typing import Any
 from cli.api.client import Client
 from cli.api.errors import CliError
 from cli.api.urls import object_path, quote
-from cli.contextfile import pack_context
+from cli.context_archive import pack_context
+from cli.escape import escape_controls
 from cli.flags import grammar
 from cli.flags.field import option_group
 from cli.flags.grammar import command
 from cli.flags.shared import format_option, list_format_option, name_argument, names_argument, quiet_option
 from cli.flags.types import DURATION
 from cli.session import Session
-from cli.show.detail import for_each_name, print_objects
 from cli.show.listing import Columns, print_list
+from cli.show.objects import for_each_name, print_objects
 from cli.show.units import format_timestamp_age
-from cli.visible import escape_controls
 
 _USERS_PATH = "shoal/v1/cluster/users"
 _ROLE_OPTION = grammar.option("--role", default="", metavar="ROLE", help="admin, deploy, view or metrics")

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from cli.escape import escape_controls
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, name_argument, quiet_option
 from cli.session import Session
 from cli.show.files import read_input_text
 from cli.show.listing import Columns, print_list
-from cli.visible import escape_controls
 from common.notation.pairs import parse_pair, read_lines
 
 TYPE_CHECKING = False

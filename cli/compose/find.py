@@ -8,15 +8,15 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from cli.api.errors import CliError
-from cli.compose.refusal import (
+from cli.compose.diagnostics import (
     EXIT_INVALID_COMPOSE,
     print_compose_warnings,
     reporting_compose_errors,
     warn_unset_variable,
 )
+from common.compose.dependency_graph import parse_depends_on
 from common.compose.keys import check_map
 from common.compose.values import as_bool, as_str_list
-from common.compose.waiting import parse_depends_on
 from common.composefile.dotenv import read_dotenv
 from common.composefile.interpolate import UnsetCallback, ignore_unset
 from common.composefile.load import (

@@ -9,7 +9,7 @@ import tarfile
 from collections.abc import Iterator
 
 from cli.api.errors import CliError
-from common import holes
+from common.fs import sparse_files
 
 CHUNK_SIZE = 256 * 1024
 
@@ -59,18 +59,18 @@ def _entry_chunks(path: str, info: tarfile.TarInfo) -> Iterator[bytes]:
         yield info.tobuf(tarfile.PAX_FORMAT)
         return
     with open(path, "rb", buffering=0, opener=_open_nofollow) as file:
-        found = holes.find_data_segments(file.fileno(), info.size)
+        found = sparse_files.find_data_segments(file.fileno(), info.size)
         yield info.tobuf(tarfile.PAX_FORMAT) if found is None else _sparse_header(info, found)
         for offset, length in [(0, info.size)] if found is None else found:
             yield from _read_range(path, file.fileno(), offset, offset + length)
     yield bytes(-info.size % tarfile.BLOCKSIZE)
 
 
-def _sparse_header(info: tarfile.TarInfo, found: holes.Segments) -> bytes:
+def _sparse_header(info: tarfile.TarInfo, found: sparse_files.Segments) -> bytes:
     """Turn `info` into a sparse entry and return its header. Both Shoal's and Docker's daemons read this format."""
-    listing = holes.encode_sparse_map(found, info.size)
-    info.pax_headers = holes.sparse_pax_records(info.name, info.size)
-    info.name, info.size = holes.PLACEHOLDER_NAME, len(listing) + sum(length for _, length in found)
+    listing = sparse_files.encode_sparse_map(found, info.size)
+    info.pax_headers = sparse_files.sparse_pax_records(info.name, info.size)
+    info.name, info.size = sparse_files.PLACEHOLDER_NAME, len(listing) + sum(length for _, length in found)
     return info.tobuf(tarfile.PAX_FORMAT) + listing
 
 

@@ -11,7 +11,7 @@ from cli.api.client import Client
 from cli.api.errors import ApiError, CliError
 from cli.api.response import Response
 from cli.api.urls import object_path
-from cli.copy.places import CopyPath, PathKind
+from cli.copy.paths import CopyPath, PathKind
 
 _MODE_DIR, _MODE_SYMLINK = 1 << 31, 1 << 27  # Go's os.FileMode
 _MAX_LINKS = 40

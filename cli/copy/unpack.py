@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from cli.api.errors import CliError
-from cli.copy.places import CopyDestination
+from cli.copy.paths import CopyDestination
 
 
 class ChunkReader(io.RawIOBase):

@@ -16,13 +16,15 @@ import msgspec
 from aiohttp import web
 
 from cli.api.errors import CliError
-from cli.dashboard.daemon import DaemonProxy
-from cli.dashboard.entrance import BrowserAuth
+from cli.dashboard.auth import BrowserAuth
+from cli.dashboard.proxy import DaemonProxy
 from cli.stack.request import STACKS_PATH as STACKS
-from common import dashboard, http, tickets, webpages
-from common.dashboard import PREFIX, TICKET_PATH
+from common.api import http
+from common.api.parse import parse_json
+from common.auth import tickets
 from common.errors import Forbidden, Unauthorized, Unavailable
-from common.parse import parse_json
+from common.web import dashboard, origin_checks
+from common.web.dashboard import PREFIX, TICKET_PATH
 
 _LISTEN_ADDRESS = "127.0.0.1"
 _TICKET_EXPIRED_MESSAGE = "This address was good once, and for a few minutes. End `shoal dashboard` with Ctrl-C, and start it again for another one."
@@ -101,7 +103,7 @@ class DashboardServer:
         """Wrap a handler so that it accepts only same-origin requests from the authenticated browser."""
 
         async def checked(request: web.Request) -> web.StreamResponse:
-            webpages.check_origin(request.headers)
+            origin_checks.check_origin(request.headers)
             if not self._auth.is_valid_session(self._session_token(request)):
                 raise Unauthorized("this browser is not known here: open the address that `shoal dashboard` prints")
             return await handler(request)
@@ -117,7 +119,7 @@ class DashboardServer:
 
     async def _login(self, request: web.Request) -> web.StreamResponse:
         """Redeem the ticket for a session token. A browser that is already authenticated may reopen the URL."""
-        webpages.check_origin(request.headers)
+        origin_checks.check_origin(request.headers)
         session = tickets.bearer_token(request)
         if not self._auth.is_valid_session(session):
             session = self._auth.redeem_ticket((await http.read_json(request, LoginRequest)).ticket)
@@ -148,5 +150,5 @@ class DashboardServer:
 
 @web.middleware
 async def _check_host_middleware(request: web.Request, handler: http.Handler) -> web.StreamResponse:
-    webpages.check_host(request.headers)
+    origin_checks.check_host(request.headers)
     return await handler(request)

@@ -7,17 +7,17 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from cli.build.folder import DOCKERIGNORE, read_dockerignore
+from cli.build.directory import DOCKERIGNORE, read_dockerignore
+from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import COMPOSE_FILE_NAMES, Project
-from cli.compose.refusal import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.flags import grammar
-from cli.stack.recipe import ServiceBuild, plan_builds
+from cli.stack.build_config import ServiceBuild, plan_builds
 from common.compose.develop import REBUILD, SYNC_EXEC, WatchRule, parse_watch_rules
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
 from common.compose.mounts import expand_mount
 from common.compose.values import as_list, as_str
 from common.composefile.load import Compose
-from common.dockerignore import IgnoreMatcher, parse_dockerignore
+from common.fs.dockerignore import IgnoreMatcher, parse_dockerignore
 
 # Editors' temporary files (the same set as Docker Compose), and the metadata directories of git and IDEs.
 _TEMPORARY_FILE_PATTERN = re.compile(r"4913|.*~|\.#.*|\..*\.sw[nopx]|.*___jb_(old|tmp)___|\.git|\.idea")

@@ -11,25 +11,25 @@ from types import TracebackType
 from cli.api.client import Client
 from cli.api.errors import ApiError, CliError, ConnectError
 from cli.api.urls import object_path
+from cli.compose.diagnostics import EXIT_INVALID_COMPOSE
 from cli.compose.find import Project
-from cli.compose.refusal import EXIT_INVALID_COMPOSE
 from cli.develop.changes import NEVER_SYNCED, ChangeLog
-from cli.develop.notices import DirectoryWatcher
-from cli.develop.present import SyncTarget, TaskLocation, find_sync_targets
-from cli.develop.replaced import ImagePruner
-from cli.develop.replica import ContainerSyncer
+from cli.develop.image_pruner import ImagePruner
 from cli.develop.rules import load_watch_rules
+from cli.develop.syncer import ContainerSyncer
+from cli.develop.targets import SyncTarget, TaskLocation, find_sync_targets
 from cli.develop.tree import MAX_WATCHED_FILES, FileTree, TooManyFiles
+from cli.develop.watcher import DirectoryWatcher
+from cli.escape import escape_multiline
 from cli.service.health import fetch_service_health
-from cli.show.lines import StatusLines
+from cli.show.status_area import StatusLines
 from cli.show.tasks import NameResolver
-from cli.stack.building import build_project_images
+from cli.stack.images import build_project_images
+from cli.stack.monitor import DeploymentMonitor
 from cli.stack.node import DeployNode
 from cli.stack.plan import Plan
 from cli.stack.request import build_deployment, send_deployment
 from cli.stack.shared_images import find_image_builders
-from cli.stack.watching import DeploymentMonitor
-from cli.visible import escape_multiline
 from common.compose.develop import REBUILD
 from common.compose.names import STACK_LABEL
 

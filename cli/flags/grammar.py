@@ -1,14 +1,14 @@
 """Provides the declarations for commands, options and arguments, and the usage errors.
 
-This module is deliberately light: importing click, `typing` or `re` takes longer than a typical command. cli/flags/quick.py
-parses valid command lines from these declarations. For help, errors and completion, cli/full.py converts them to click commands.
+This module is deliberately light: importing click, `typing` or `re` takes longer than a typical command. cli/flags/fast_parser.py
+parses valid command lines from these declarations. For help, errors and completion, cli/click_parser.py converts them to click commands.
 """
 
 from __future__ import annotations
 
 import sys
 
-from cli.visible import escape_multiline
+from cli.escape import escape_multiline
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from cli.api.client import Client
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.names.containers import running_tasks, task_container_id
-from cli.names.meaning import Service, service_stack_name
+from cli.names.services import Service, service_stack_name
 from cli.service.health import fetch_service_health
 from cli.service.progress import LIVE_STATES, current_tasks
 from common.compose.names import STACK_LABEL

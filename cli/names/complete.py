@@ -8,7 +8,7 @@ from typing import Any
 
 from cli.api.client import Client
 from cli.api.errors import CliError
-from cli.names.meaning import service_stack_name, short_container_name
+from cli.names.services import service_stack_name, short_container_name
 from cli.session import Session
 
 _LIST_PATHS = {"NODE": "/nodes", "SECRET": "/secrets", "CONFIG": "/configs", "SERVICE": "/services"}

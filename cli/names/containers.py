@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from typing import Any, TypeVar
 
     from cli.api.client import Client
-    from cli.names.meaning import Service, ServiceMatch
+    from cli.names.services import Service, ServiceMatch
 
     T = TypeVar("T")
 
@@ -30,7 +30,7 @@ def resolve_name(client: Client, name: str, container: Callable[[str], T], other
         _reject_id_prefix_match(client, name)
         return container(name)
     except ApiError as error:
-        from cli.names.meaning import resolve_service_or_stack
+        from cli.names.services import resolve_service_or_stack
 
         found = resolve_service_or_stack(client, name, error)
     return others(found)
@@ -45,7 +45,7 @@ def _reject_id_prefix_match(client: Client, name: str) -> None:
     """Raise ApiError (404) if a name such as "db" or "cafe" matches a service, and matches a container only as an ID prefix."""
     if len(name) >= SHORT_ID_LENGTH or not _HEX_DIGITS.issuperset(name):
         return
-    from cli.names.meaning import find_service_or_stack
+    from cli.names.services import find_service_or_stack
 
     missing = ApiError(404, f"No such container: {name}")
     try:
@@ -78,7 +78,7 @@ def resolve_container_ids(client: Client, name: str) -> list[str]:
 
 def resolve_services(client: Client, name: str) -> list[Service]:
     """Return the services that a name refers to, ignoring containers with that name."""
-    from cli.names.meaning import resolve_service_or_stack
+    from cli.names.services import resolve_service_or_stack
 
     try:
         return resolve_service_or_stack(client, name, ApiError(404, f"No such container: {name}")).services

@@ -100,7 +100,7 @@ def _pull_to_stderr(client: Client, params: dict[str, Any]) -> None:
     """Pull the image, printing progress to stderr because stdout belongs to the container."""
     from contextlib import redirect_stdout
 
-    from cli.fetch import pull_image
+    from cli.pull import pull_image
     from common.notation.references import split_reference
 
     repository, tag = split_reference(params["image"])

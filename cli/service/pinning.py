@@ -14,7 +14,7 @@ from cli.service.collections import get_path
 from cli.service.scalars import CONTAINER_SPEC
 from common.compose.images import pin_from_distribution
 from common.errors import InvalidArgument
-from common.reference import parse_reference
+from common.text.image_reference import parse_reference
 
 
 def pin_image(client: Client, spec: dict[str, Any]) -> None:

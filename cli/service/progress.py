@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from cli.api.client import Client
+from cli.escape import escape_controls
 from cli.show.units import ellipsize
-from cli.visible import escape_controls
 
 Task = dict[str, Any]
 MAX_PROGRESS_BARS = 20  # larger services show only the total

@@ -8,8 +8,8 @@ from typing import Any
 from cli.api.client import Client
 from cli.api.errors import CliError
 from cli.api.urls import object_path
+from cli.escape import escape_controls
 from cli.show.logs import stream_logs
-from cli.visible import escape_controls
 
 JobRun = dict[str, Any]
 POLL_INTERVAL = 0.2  # seconds

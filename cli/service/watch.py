@@ -10,9 +10,9 @@ from cli.api.client import Client
 from cli.api.errors import CliError
 from cli.service.health import fetch_service_health, monitor_period
 from cli.service.progress import MAX_PROGRESS_BARS, current_tasks, format_task_bars
-from cli.service.timetable import format_next_run
-from cli.show.lines import StatusArea
-from common.givenup import summarize_update_failure
+from cli.service.schedule import format_next_run
+from cli.show.status_area import StatusArea
+from common.text.update_failure import summarize_update_failure
 
 POLL_INTERVAL = 0.2  # seconds
 UPDATING_STATES = ("updating", "rollback_started")  # in these states, the update handles task failures

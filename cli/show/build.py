@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, TextIO
 
-from cli.show.lines import StatusArea, display_width, strip_colors, truncate_to_width
 from cli.show.progress import format_progress_bar
+from cli.show.status_area import StatusArea, display_width, strip_colors, truncate_to_width
 from cli.show.style import colorize, is_ansi_terminal, should_use_color
 
 _LIVE_TAIL_LINES = 6  # output lines shown under a running step

@@ -10,7 +10,7 @@ from typing import BinaryIO
 
 from cli.api.errors import CliError
 from cli.api.response import Response
-from common.textfiles import decode_text
+from common.fs.textfiles import decode_text
 
 CHUNK_SIZE = 256 * 1024
 

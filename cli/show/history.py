@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from cli.show.listing import Columns, print_list
-from common.sizes import format_binary_size, format_size
+from common.text.sizes import format_binary_size, format_size
 
 UsageSeries = dict[str, Any]  # an entry of GET /shoal/v1/cluster/usage/history
 _POINT_FIELDS = ("At", "Seconds", "CPU", "Memory")

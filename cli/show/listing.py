@@ -6,8 +6,8 @@ name, and the table shows the default ones.
 
 from __future__ import annotations
 
+from cli.escape import escape_controls
 from cli.show import table
-from cli.visible import escape_controls
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ def format_labels(labels: Mapping[str, str] | None) -> str:
 
 
 def _print_template(items: Sequence[Item], columns: Columns, form: str, trunc: bool) -> None:
-    from cli.show.form import TemplateRow, compile_template, expand_escapes
+    from cli.show.templates import TemplateRow, compile_template, expand_escapes
 
     rows = [TemplateRow(columns, item) for item in items]
     if not form.startswith("table "):

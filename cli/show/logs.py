@@ -6,7 +6,7 @@ from typing import Any
 
 from cli.api.client import Client
 from cli.api.errors import ApiError
-from cli.show.details import parse_log_details
+from cli.show.log_details import parse_log_details
 from cli.show.tasks import NameResolver
 from cli.show.units import short_id
 from cli.terminal.frames import STDOUT, FrameDecoder, write_frame

@@ -8,9 +8,9 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from cli.api.errors import ApiError
-from cli.show.lines import StatusArea
-from cli.visible import escape_controls
-from common.sizes import format_size
+from cli.escape import escape_controls
+from cli.show.status_area import StatusArea
+from common.text.sizes import format_size
 
 _BAR_WIDTH = 30
 _REDRAW_INTERVAL = 0.1  # seconds

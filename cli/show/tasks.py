@@ -9,10 +9,10 @@ from typing import Any
 from cli.api.client import Client
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
+from cli.escape import escape_controls
 from cli.show import table
 from cli.show.listing import Columns, print_list
 from cli.show.units import ellipsize, format_timestamp_age, short_id
-from cli.visible import escape_controls
 from common.notation.times import timestamp_seconds
 
 Task = dict[str, Any]

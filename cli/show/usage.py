@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from common.sizes import format_binary_size, format_size
-from common.stats import block_io_bytes, memory_working_set
+from common.host.container_stats import block_io_bytes, memory_working_set
+from common.text.sizes import format_binary_size, format_size
 
 Stats = dict[str, Any]
 

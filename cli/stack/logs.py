@@ -9,12 +9,12 @@ from collections.abc import Mapping
 from cli.api.client import Client
 from cli.api.errors import CliError
 from cli.api.urls import object_path
-from cli.names.meaning import Service, compose_service_name
+from cli.names.services import Service, compose_service_name
 from cli.service.health import ServiceHealth
 from cli.show.logs import SWARM_DETAIL_PREFIX, LogPrefixer, stream_logs
 from cli.show.style import COLOR_PALETTE, colorize, should_use_color
 from cli.show.tasks import NameResolver
-from cli.stack.watching import STACK_POLL_INTERVAL, DeploymentMonitor
+from cli.stack.monitor import STACK_POLL_INTERVAL, DeploymentMonitor
 from cli.terminal.frames import STDERR, write_frame
 from common.compose.names import STACK_LABEL
 

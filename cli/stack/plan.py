@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
+from cli.escape import escape_controls
 from cli.flags import grammar
 from cli.show.style import colorize, should_use_color
-from cli.visible import escape_controls
 
 Plan = dict[str, Any]
 Step = dict[str, Any]

@@ -11,13 +11,13 @@ from typing import Any
 from cli.api.client import Client
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
+from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, raise_compose_errors, reporting_compose_errors
 from cli.compose.find import Project
-from cli.compose.refusal import EXIT_INVALID_COMPOSE, raise_compose_errors, reporting_compose_errors
 from cli.credentials import image_auth_headers, stack_auth_headers
 from cli.service.pinning import resolve_image_digest
 from cli.stack.node import DeployNode
 from cli.stack.shared_images import find_image_builders
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL, Sections
 from common.composefile.contents import Contents, read_contents
 from common.composefile.normalize import legacy_services, normalize_project

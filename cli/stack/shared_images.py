@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cli.compose.find import Project
 from common.errors import InvalidArgument
-from common.reference import parse_reference
+from common.text.image_reference import parse_reference
 
 
 def built_image_name(project: Project, service: str) -> str:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
 from common.compose.keys import check_keys, check_map
 from common.compose.names import LOCAL_NETWORKS, StackContext, is_external
-from common.compose.unkept import UNSUPPORTED_NETWORK_KEYS, reject_unsupported
+from common.compose.unsupported import UNSUPPORTED_NETWORK_KEYS, reject_unsupported
 from common.compose.values import as_int, as_labels, as_list, as_str, as_str_list, parse_with
 from common.notation.macs import parse_mac
 

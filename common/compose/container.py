@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from common.compose.beyond import KEYS as BEYOND
-from common.compose.beyond import translate_extensions
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
+from common.compose.extensions import KEYS as BEYOND
+from common.compose.extensions import translate_extensions
 from common.compose.keys import check_keys
 from common.compose.mounts import translate_mounts
 from common.compose.names import StackContext

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from common.compose.faults import ComposeError
+from common.compose.dependency_graph import parse_depends_on
+from common.compose.errors import ComposeError
 from common.compose.keys import check_keys
 from common.compose.names import StackContext
 from common.compose.values import as_bool, as_str
-from common.compose.waiting import parse_depends_on
 
 Spec = dict[str, Any]
 CONDITIONS = {

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from common.compose.beyond import parse_hook
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
+from common.compose.extensions import parse_hook
 from common.compose.keys import check_keys
 from common.compose.values import as_bool, as_str, as_str_list, parse_each
 

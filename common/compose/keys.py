@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
 from common.compose.scalars import format_scalar
-from common.meant import closest_match
+from common.text.suggest import closest_match
 
 _MAX_LISTED_KEYS = 10
 _CORRECT_PARENTS: Mapping[str, str] = {  # keys that are often misplaced, and their correct parent

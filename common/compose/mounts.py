@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from common.compose.faults import ComposeError
-from common.compose.homes import translate_volume_options
+from common.compose.errors import ComposeError
 from common.compose.keys import check_keys
 from common.compose.names import StackContext, is_compose_mode, is_external
 from common.compose.values import (
@@ -20,6 +19,7 @@ from common.compose.values import (
     parse_each,
     parse_with,
 )
+from common.compose.volume_options import translate_volume_options
 from common.model.shared import EXTERNAL_LABEL
 from common.notation.mounts import split_tmpfs
 

@@ -6,11 +6,11 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from common.compose.faults import ComposeError
+from common.compose.dependency_graph import DependencyGraph
+from common.compose.errors import ComposeError
 from common.compose.values import as_bool
-from common.compose.waiting import DependencyGraph
 from common.errors import InvalidArgument
-from common.meant import did_you_mean
+from common.text.suggest import did_you_mean
 
 COMPOSE_MODE_LABEL = "shoal.as-project"  # marks a service that is parsed, stopped and restarted as in Docker Compose
 VOLUMES_RENEWED_LABEL = "shoal.volumes-renewed"  # holds the service version that last got new anonymous volumes

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from common.compose.attachments import local_network_mode
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
 from common.compose.keys import check_keys
 from common.compose.names import StackContext, is_external
-from common.compose.unkept import UNSUPPORTED_SECRET_KEYS, reject_unsupported
+from common.compose.unsupported import UNSUPPORTED_SECRET_KEYS, reject_unsupported
 from common.compose.values import ValueParser, as_bool, as_labels, as_list, as_str, as_str_list, map_fields
 
 Request = dict[str, Any]

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from common.compose import objects
-from common.compose.faults import ComposeError, collect_errors
+from common.compose.errors import ComposeError, collect_errors
 from common.compose.names import SECTIONS, Sections, StackContext
 from common.compose.service import service_spec
 

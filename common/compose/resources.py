@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
 from common.compose.keys import check_keys
 from common.compose.values import ValueParser, as_cpus, as_int, as_list, as_size, as_str, map_fields
 

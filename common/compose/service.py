@@ -10,18 +10,18 @@ import msgspec
 
 from common.compose import container
 from common.compose.attachments import local_network_mode, translate_attachments
-from common.compose.beyond import EXTENSION_KEY
 from common.compose.container import container_spec
 from common.compose.dependencies import translate_dependencies
 from common.compose.develop import parse_watch_rules
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
+from common.compose.extensions import EXTENSION_KEY
 from common.compose.keys import check_keys, check_map, with_x_aliases
 from common.compose.names import IMAGE_LABEL, StackContext, is_compose_mode
 from common.compose.ports import translate_ports
 from common.compose.resources import KEYS as AMOUNTS
 from common.compose.resources import translate_resources
 from common.compose.schedule import translate_schedule
-from common.compose.unkept import IGNORED_KEYS, UNSUPPORTED_SERVICE_KEYS, reject_unsupported, report_ignored_keys
+from common.compose.unsupported import IGNORED_KEYS, UNSUPPORTED_SERVICE_KEYS, reject_unsupported, report_ignored_keys
 from common.compose.values import (
     ValueParser,
     as_bool,
@@ -37,13 +37,13 @@ from common.compose.values import (
     parse_with,
 )
 from common.compose.web import translate_routes
-from common.homes import single_writer_mounts
 from common.model.service import ServiceMode
 from common.model.shared import Mount
 from common.notation import autoscale
 from common.notation.policies import parse_restart
 from common.notation.ports import parse_exposed
 from common.notation.rollouts import apply_rollout_defaults, parse_canary_wait
+from common.specs.volume_placement import single_writer_mounts
 
 Spec = dict[str, Any]
 PINNED_NODE_KEY = "x-shoal-place"  # {"id": node the service is pinned to, "reason": explanation}

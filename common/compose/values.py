@@ -13,7 +13,7 @@ from contextlib import suppress
 from math import isfinite
 from typing import Any, TypeVar
 
-from common.compose.faults import REMOVED_ITEM, ComposeError
+from common.compose.errors import REMOVED_ITEM, ComposeError
 from common.compose.scalars import format_scalar
 from common.limits import INT64, UINT32, UINT64, range_violation
 from common.notation.fields import parse_int_field

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
 from common.compose.keys import check_keys
 from common.compose.names import StackContext
 from common.compose.values import (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
 from common.limits import MAX_COMPOSE_INCLUDES, MAX_EXPANSION, MAX_PROJECT_VALUES, MAX_TOTAL_EXPANSION
 
 

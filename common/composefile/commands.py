@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
 
 _QUOTED = r"""\\(?P<escaped>.) | '(?P<single>[^']*)' | "(?P<double>(?:[^"\\]|\\.)*)" """
 _SPACE = r"(?P<space>[ \t\r\n]+)"

@@ -6,7 +6,7 @@ import os
 from collections.abc import Collection
 from typing import Any
 
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
 from common.compose.names import is_external
 from common.compose.values import as_list, as_str
 from common.composefile.load import Compose

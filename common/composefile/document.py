@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from common.compose.faults import first_path_segment
+from common.compose.errors import first_path_segment
 from common.compose.scalars import resolve_scalar
-from common.composefile.slips import explain_yaml_error, format_excerpt
+from common.composefile.yaml_hints import explain_yaml_error, format_excerpt
 from common.errors import InvalidArgument
 from common.limits import MAX_COMPOSE_DEPTH, MAX_COMPOSE_VALUES
-from common.meant import closest_match
+from common.text.suggest import closest_match
 
 if TYPE_CHECKING:
     import yaml

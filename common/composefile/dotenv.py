@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from common.composefile.budget import ExpansionBudget
 from common.composefile.interpolate import UnsetCallback, ignore_unset, interpolate
 from common.errors import InvalidArgument
-from common.textfiles import read_text
+from common.fs.textfiles import read_text
 
 _TOKEN = re.compile(
     r"""\s+ | \#[^\n]* |

@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
 from common.composefile.budget import ExpansionBudget
 from common.composefile.document import Override
 

@@ -12,19 +12,19 @@ from functools import cache
 from typing import Any, NamedTuple
 
 from common.compose import container
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
 from common.compose.keys import check_keys, check_map
 from common.compose.names import SECTIONS
-from common.compose.unkept import UNSUPPORTED_TOP_KEYS, reject_unsupported
+from common.compose.unsupported import UNSUPPORTED_TOP_KEYS, reject_unsupported
 from common.compose.values import as_str
 from common.composefile.budget import ExpansionBudget
 from common.composefile.document import Document, parse_documents
+from common.composefile.includes import IncludeResolver
 from common.composefile.interpolate import interpolate, unset_warning
 from common.composefile.merge import merge
-from common.composefile.parts import IncludeResolver
 from common.errors import InvalidArgument
+from common.fs.textfiles import decode_text, read_text
 from common.limits import MAX_USER_FILE_SIZE
-from common.textfiles import decode_text, read_text
 
 _TOP_LEVEL_KEYS = {*SECTIONS, *UNSUPPORTED_TOP_KEYS, "version", "name"}
 

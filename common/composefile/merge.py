@@ -11,7 +11,7 @@ from functools import partial
 from posixpath import join
 from typing import Any
 
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
 from common.compose.ports import translate_ports
 from common.compose.values import as_hosts, as_pairs, as_str, as_str_list
 from common.composefile.document import Override

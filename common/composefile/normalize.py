@@ -9,16 +9,16 @@ from contextlib import suppress
 from copy import copy
 from typing import Any, NamedTuple
 
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
 from common.compose.names import Sections
 from common.compose.service import PINNED_NODE_KEY
 from common.compose.values import as_command, as_str_list
+from common.composefile.bind_mounts import first_relative_source, resolve_mounts, resolve_volumes
 from common.composefile.commands import split_command
+from common.composefile.compose_mode import apply_compose_mode, check_dependencies, with_compose_label
 from common.composefile.contents import SECTIONS, skippable_files
-from common.composefile.folders import first_relative_source, resolve_mounts, resolve_volumes
+from common.composefile.env_files import resolve_environment, resolve_labels
 from common.composefile.load import Compose
-from common.composefile.projects import apply_compose_mode, check_dependencies, with_compose_label
-from common.composefile.settings import resolve_environment, resolve_labels
 from common.notation.policies import inline_seccomp_profiles
 
 Entry = dict[str, Any]

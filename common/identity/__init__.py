@@ -1,6 +1,6 @@
 """Manages a node's identity (ID, cluster, role, certificate and keys) and the mutual TLS built on it.
 
-Managers and workers share this package. worker/membership acts on identity changes, and manager/ca issues certificates.
+Managers and workers share this package. worker/membership acts on identity changes, and manager/auth/ca issues certificates.
 `cryptography` is imported lazily, so a standalone node never loads it.
 """
 

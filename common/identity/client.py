@@ -17,9 +17,9 @@ import msgspec
 
 from common.errors import ShoalError, Unavailable, error_from_status
 from common.identity.tls import SERVER_NAME
-from common.reasons import describe_request_error
-from common.sending import no_delete_retry
-from common.watched import keepalive_socket
+from common.net.client_middleware import no_delete_retry
+from common.net.error_messages import describe_request_error
+from common.net.keepalive import keepalive_socket
 
 T = TypeVar("T")
 ResultT = TypeVar("ResultT")

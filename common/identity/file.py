@@ -12,10 +12,10 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from common.durable import sync_directory, write_file
 from common.errors import Unavailable
+from common.fs.durable import sync_directory, write_file
+from common.identity.autolock import decrypt_keys, encrypt_keys
 from common.identity.identity import Identity, standalone_identity
-from common.identity.sealing import decrypt_keys, encrypt_keys
 
 IDENTITY_PATH = "swarm/identity.json"
 _encode = msgspec.json.Encoder().encode

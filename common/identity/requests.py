@@ -18,7 +18,7 @@ from common.identity.csr import generate_key_and_csr, make_csr
 from common.identity.identity import Identity
 from common.identity.tls import Tls, pinned_context
 from common.identity.token import JoinToken
-from common.model.beyond import LEGACY_FEATURES
+from common.model.feature_gates import LEGACY_FEATURES
 
 ROOTS_PATH, JOIN_PATH, RENEW_PATH, RENEW_EXPIRED_PATH, LOCKED_CERTIFICATE_PATH = (
     f"/shoal/v1/ca/{name}" for name in ("roots", "join", "renew", "revive", "stand-in")

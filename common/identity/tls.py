@@ -1,7 +1,7 @@
 """Builds mutual TLS contexts from a node's identity and identifies peers by their certificates.
 
 Client certificates are optional on a manager's server, because joining nodes have none yet. Authorization is separate
-(manager/ca/guard.py).
+(manager/auth/ca/authorizer.py).
 """
 
 from __future__ import annotations

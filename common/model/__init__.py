@@ -5,7 +5,6 @@ Import from this package, as in `from common.model import Task`. Container types
 
 from common.model.account import RegistryAccount, RegistryAccountSpec
 from common.model.base import EPOCH, Object, Spec, Version
-from common.model.home import BackupPlan, VolumeHome, VolumeHomeSpec, VolumeState
 from common.model.network import IPAM, IPAMPool, Network, NetworkInspect, NetworkSpec
 from common.model.node import (
     AttachedContainer,
@@ -39,6 +38,7 @@ from common.model.stack import Deployment, GitOpsSource, PinnedImage, Revision, 
 from common.model.target import BackupTarget, BackupTargetSpec, Target
 from common.model.task import ContainerStatus, NetworkAttachment, Task, TaskState, TaskStatus
 from common.model.user import Credential, Token, User, UserSpec
+from common.model.volume_placement import BackupPlan, VolumeHome, VolumeHomeSpec, VolumeState
 from common.model.web import Certificate, WebCertificate, WebCertificateSpec, WebConfig, WebRoute
 
 __all__ = [

@@ -67,7 +67,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `taken_ports`: service ports such as `22/tcp` that host processes use, so the node does not route them to the services.
     - `known_keys`: the digests of the cluster keys that it holds as a manager.
     - `wireguard`: None if it does not support encrypted networks.
-    - `task_fields`: the features that it supports (common/model/beyond.py).
+    - `task_fields`: the features that it supports (common/model/feature_gates.py).
     - `removed_volumes`: the IDs of the Volumes that it has removed or never had.
     - `volumes`: its volume names; None for an earlier release or if there are too many. `volume_stacks`: the stacks that own
       them.
@@ -128,7 +128,7 @@ class AttachedContainer(Spec, frozen=True, kw_only=True):
 class Node(Object, frozen=True, kw_only=True):
     """Stores a node.
 
-    - `guests`: its attached containers, written by the manager that allocates their addresses (manager/api/guests.py).
+    - `guests`: its attached containers, written by the manager that allocates their addresses (manager/api/attachments.py).
     - `attachments`: the node's own addresses, set by the allocator, through which published ports reach tasks on other nodes.
     - `manages`, `demoted_at`: distinguish a demoted manager from one whose promotion a lagging manager has not seen yet
       (manager/loops/roles.py).
@@ -245,9 +245,9 @@ class Cluster(Object, frozen=True, kw_only=True):
     - `rebalances`: tasks are rebalanced automatically when a node becomes available.
     - `rebalancing`: the start of the running rebalance, or None once it has finished.
     - `network_keys`: the number of requested key rotations for encrypted networks.
-    - `removed_nodes`: the certificate expiry of each node that was removed with a valid certificate (manager/ca/removal.py).
+    - `removed_nodes`: the certificate expiry of each node that was removed with a valid certificate (manager/auth/ca/removal.py).
     - `removed_at`: the removal time of recently removed nodes.
-    - `grant_salt`: keeps former managers from deriving current grant keys (common/grants.py).
+    - `grant_salt`: keeps former managers from deriving current grant keys (common/auth/grants.py).
     - `tls_info.trust_root`: the root certificate that nodes must trust, or both roots during a rotation.
     """
 

@@ -56,7 +56,7 @@ class RegistryBlob(Object, frozen=True, kw_only=True):
 class RegistryContent(Object, frozen=True, kw_only=True):
     """Tracks the replicas of one piece of content across all repositories. The ID is its sha256 digest.
 
-    `holders` are the nodes that reported storing it durably, and `wanted` are those that should (manager/loops/copies.py).
+    `holders` are the nodes that reported storing it durably, and `wanted` are those that should (manager/loops/blob_replication.py).
     """
 
     size: int

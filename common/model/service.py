@@ -98,7 +98,7 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
 
     `command` overrides the entrypoint and `args` the command. Hostname, env and mounts can use templates.
 
-    The fields from `domainname` on are Shoal extensions (common/model/beyond.py) and mean the same as in ContainerConfig and
+    The fields from `domainname` on are Shoal extensions (common/model/feature_gates.py) and mean the same as in ContainerConfig and
     HostConfig, except for these:
 
     - `container_name`: given to the most recently started task on each node.
@@ -338,7 +338,7 @@ class Dependency(Spec, frozen=True, kw_only=True):
 
 
 class Autoscale(Spec, frozen=True, kw_only=True):
-    """Scales a service between `min` and `max` tasks according to its load (manager/autoscale).
+    """Scales a service between `min` and `max` tasks according to its load (manager/controllers/autoscale).
 
     - `cpu`, `memory`: the target average usage, in percent of a task's reservation, or else its limit, or else one CPU. 0
       disables it.
@@ -382,11 +382,11 @@ class ServiceSpec(Spec, frozen=True, kw_only=True):
 
     - `depends_on`: what new tasks wait for on the first start and on updates (manager/state/dependencies.py).
     - `confined`: fields that Docker's clients do not show may have been set by a user with the deploy role.
-    - `web`: its routes. common/webaddresses.py combines them with those from labels.
-    - `one_by_one`: replicas start in order and stop in reverse order (manager/loops/turns.py).
+    - `web`: its routes. common/web/service_routes.py combines them with those from labels.
+    - `one_by_one`: replicas start in order and stop in reverse order (manager/loops/ordered.py).
     - `canary`: the first phase of an update.
-    - `autoscale`: scales replicas with the load (manager/autoscale).
-    - `traefik`: Traefik labels also define routes. Only managers set it, from the cluster setting (manager/state/labels.py).
+    - `autoscale`: scales replicas with the load (manager/controllers/autoscale).
+    - `traefik`: Traefik labels also define routes. Only managers set it, from the cluster setting (manager/state/traefik_labels.py).
     - `schedule`: the job runs at these times instead of on creation and update.
     """
 
@@ -491,7 +491,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `cleared`: the (spec version, job iteration) whose dependencies have been met (manager/state/slots.py).
     - `followed`: the same pair for each dependency with `restart`, as of that time.
     - `stopped`: a user has stopped all tasks, regardless of the spec. A new spec clears it.
-    - `trial`: the canary state, written only by manager/state/trials.py.
+    - `trial`: the canary state, written only by manager/state/canary.py.
     - `account`, `previous_account`: registry credentials for `spec` and `previous_spec`, encrypted by the Vault and never shown.
     """
 

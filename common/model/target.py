@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from common.model.base import Object, Spec
-from common.reach import NodeLocation
+from common.net.tunnel_api import NodeLocation
 
 NODES_PREFIX = "nodes:"  # followed by the comma-separated nodes that host the repository
 
@@ -44,7 +44,7 @@ class BackupTargetSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
 
 class BackupTarget(Object, frozen=True, kw_only=True):
-    """Stores a backup target. `sealed` is the encrypted Target (manager/state/targets.py)."""
+    """Stores a backup target. `sealed` is the encrypted Target (manager/state/backup_targets.py)."""
 
     spec: BackupTargetSpec
     sealed: bytes = b""

@@ -10,7 +10,7 @@ TOKEN, CERTIFICATE, DASHBOARD, LOGIN = "token", "certificate", "dashboard", "log
 
 
 class UserSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """Describes a user. `role` is one of the ROLES in common/caller.py, and `stacks` names the stacks of a deploy role.
+    """Describes a user. `role` is one of the ROLES in common/auth/caller.py, and `stacks` names the stacks of a deploy role.
 
     `web` lists the hostnames allowed in the routes of the user's services; *.example.com covers all subdomains.
     """

@@ -87,7 +87,7 @@ class WebCertificateSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
 
 class WebCertificate(Object, frozen=True, kw_only=True):
-    """Stores an issued or requested ACME certificate. Only the leader writes it (manager/certificates).
+    """Stores an issued or requested ACME certificate. Only the leader writes it (manager/controllers/certificates).
 
     - `chain`, `sealed_key`: the certificate and its encrypted key; empty until the first order completes.
     - `renew_at`: when the next order is due.

@@ -27,7 +27,7 @@ def parse_label(text: str) -> tuple[str, str]:
 
 def read_lines(path: str) -> list[str]:
     """Return the lines of a settings file, without blank lines and comments."""
-    from common.textfiles import read_text, settings_lines
+    from common.fs.textfiles import read_text, settings_lines
 
     try:
         return [line for _, line in settings_lines(read_text(path))]

@@ -62,7 +62,7 @@ def _capability(name: str) -> str:
 def _read_profile(path: str) -> str:
     import json
 
-    from common.textfiles import read_text
+    from common.fs.textfiles import read_text
 
     try:
         return json.dumps(json.loads(read_text(path)), separators=(",", ":"))

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument
 from common.model.web import TLS_BOTH, TLS_HTTPS, TLS_OFF, WebRoute
 from common.notation.fields import parse_bool_field
+from common.specs.route_checks import check_route
 from common.traefik.fields import LabelFields
 from common.traefik.middlewares import IGNORED_MIDDLEWARES, REDIRECT, UNRESTRICTIVE, apply_middleware
 from common.traefik.rule import HostPath, find_possible_matches, parse_rule
-from common.webchecks import check_route
 
 _HTTP, _ROUTERS, _SERVICES, _MIDDLEWARES = "traefik.http.", "routers", "services", "middlewares"
 # Traefik's choice of networks and containers does not apply here.

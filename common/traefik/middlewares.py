@@ -11,9 +11,9 @@ from ipaddress import ip_network
 
 from msgspec.structs import replace
 
-from common.expressions import compile_regex
 from common.model.web import TLS_HTTPS, TLS_OFF, WebRoute
 from common.notation.units import parse_duration
+from common.text.regexes import compile_regex
 from common.traefik.fields import LabelFields
 
 REDIRECT = "redirectscheme"

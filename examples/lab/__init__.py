@@ -8,6 +8,6 @@ Each host's PID namespace is nested in the rack's, so one SIGKILL stops a host a
 Nothing is created in the machine's own network namespace.
 
 Start with `Lab` in hosts.py and `Host` in host.py. layout.py defines names and paths, rack.py and boot.py create the namespaces,
-and cluster.py forms a cluster and waits for conditions. examples/lab/groups.py manages cgroups, examples/lab/links.py models
+and cluster.py forms a cluster and waits for conditions. examples/lab/cgroups.py manages cgroups, examples/lab/links.py models
 network faults, and commands/ is the `lab` command.
 """

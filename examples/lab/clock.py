@@ -9,7 +9,7 @@ from __future__ import annotations
 import platform
 from pathlib import Path
 
-from common.durable import write_file
+from common.fs.durable import write_file
 from examples.lab.layout import LabError
 from examples.lab.processes import run
 

@@ -11,8 +11,8 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
-from examples.lab import clock, groups
-from examples.lab.groups import LabCgroup
+from examples.lab import cgroups, clock
+from examples.lab.cgroups import LabCgroup
 from examples.lab.layout import HostAddress, LabError
 from examples.lab.processes import Process, run, wait_for_condition
 from examples.lab.rack import spawn_detached
@@ -117,7 +117,7 @@ class Host:
         hosts = self.folder / "hosts"
         hosts.write_text("".join(f"{host.ip} {host.name}\n{host.ip6} {host.name}\n" for host in self.lab.addresses))
         boot = [sys.executable, "-I", "-S", str(REPO / "examples/lab/boot.py"), self.name, str(disk), str(disk.parent)]
-        boot += [str(REPO), str(hosts), json.dumps(groups.cgroup_mounts())]
+        boot += [str(REPO), str(hosts), json.dumps(cgroups.cgroup_mounts())]
         unshare = ["unshare", "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--fork", "--"]
         inside = ["setsid", "--fork", *unshare, *boot]
         rack = self.lab.rack.require_init()

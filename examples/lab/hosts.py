@@ -10,14 +10,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
-from examples.lab.groups import LabCgroup
+from examples.lab.cgroups import LabCgroup
+from examples.lab.fault_injector import FaultInjector
 from examples.lab.host import REPO, Host, ProcessScope
 from examples.lab.layout import DEFAULT_FOLDER, Blueprint, Folder, LabError
 from examples.lab.links import OTHERS, Faults, Link, expand_group, links_between
 from examples.lab.processes import wait_for_condition
 from examples.lab.rack import Rack
 from examples.lab.vms.host import VmHost
-from examples.lab.wires import FaultInjector
 
 __all__ = ["REPO", "Host", "Lab", "ProcessScope"]
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from common.durable import write_file
+from common.fs.durable import write_file
 
 DEFAULT_FOLDER = Path("/run/shoal-lab")
 BRIDGE = "lab0"

@@ -1,6 +1,6 @@
 """Models network faults between hosts, per direction: partitions, packet loss, rate limits and latency.
 
-`Faults` does no I/O. It renders the faults as an nftables ruleset and tc commands, which examples/lab/wires.py applies. Loss and
+`Faults` does no I/O. It renders the faults as an nftables ruleset and tc commands, which examples/lab/fault_injector.py applies. Loss and
 partitions are rules in the bridge's forward hook. A rate limit is an HTB class on the receiver's port, selected by the packet
 priority that nftables sets. Frames of delayed links are diverted to examples/lab/delay.py before they reach the bridge.
 """

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from common.durable import write_file
+from common.fs.durable import write_file
 from examples.lab.layout import LabError
 
 _MAX_POLL_INTERVAL = 0.25  # seconds

@@ -9,8 +9,8 @@ import subprocess
 from pathlib import Path
 
 from examples.lab import layout
+from examples.lab.cgroups import LabCgroup
 from examples.lab.disks import DiskBackend, ImageFileDisks, TmpfsDisks
-from examples.lab.groups import LabCgroup
 from examples.lab.layout import Folder, HostAddress, LabError
 from examples.lab.processes import Process, run, wait_for_condition
 

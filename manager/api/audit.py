@@ -10,13 +10,14 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from common import caller, http
+from common.api import http
+from common.api.filters import Filters
+from common.api.timestamps import parse_timestamp_ns
+from common.auth import caller
 from common.errors import Forbidden
-from common.filters import Filters
-from common.moments import parse_timestamp_ns
 from manager.api.context import Endpoints
 from manager.state.audit import format_audit_entry
-from manager.store.trail import AuditEntry
+from manager.store.audit_trail import AuditEntry
 
 PATH = "/shoal/v1/cluster/audit"
 _BATCH_SIZE = 200  # records processed before yielding to the event loop

@@ -7,17 +7,17 @@ from collections.abc import Sequence
 from aiohttp import web
 from msgspec.structs import replace
 
-from common import http
+from common.api import http
 from common.model import Cluster, Node
 from common.model.base import Spec
-from common.model.beyond import REBALANCING
-from manager.api import shapes
+from common.model.feature_gates import REBALANCING
+from manager.api import serializers
 from manager.api.context import Endpoints
-from manager.scheduler.balance import TaskMove, plan_moves
-from manager.scheduler.usage import NodeLoadCache
+from manager.scheduling.scheduler.balance import TaskMove, plan_moves
+from manager.scheduling.scheduler.usage import NodeLoadCache
 from manager.state.lookup import node_name
 from manager.store.base import Change, Put, View
-from manager.validation.releases import check_managers_support
+from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/balance"
 MAX_LISTED_MOVES = 100  # moves listed in a preview
@@ -42,7 +42,7 @@ class RebalanceApi(Endpoints):
         """Return the rebalancing state. With `plan`, include the next moves, which requires a scan of all tasks."""
         view = self._context.view
         cluster = next(iter(view.all(Cluster)))
-        found: shapes.Json = {"Always": cluster.rebalances, "UnderWay": cluster.rebalancing is not None}
+        found: serializers.Json = {"Always": cluster.rebalances, "UnderWay": cluster.rebalancing is not None}
         if http.query_bool(request, "plan"):
             found["Moves"] = [
                 _move_json(view, move) for move in plan_moves(view, NodeLoadCache().node_loads(view), MAX_LISTED_MOVES)
@@ -64,7 +64,7 @@ class RebalanceApi(Endpoints):
         return await self._commit_and_respond(build)
 
 
-def _move_json(view: View, move: TaskMove) -> shapes.Json:
+def _move_json(view: View, move: TaskMove) -> serializers.Json:
     source, target = (view.get(Node, id) for id in (move.task.node_id, move.node_id))
     return {
         "ID": move.task.id,

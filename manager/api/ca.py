@@ -1,7 +1,7 @@
 """Cluster CA endpoints: fetch the root certificates, join with a token, and renew node certificates.
 
 The client is common/identity/requests.py. Requests on the UNIX socket come from the local node and need no certificate. Requests
-on the TLS port have been checked by manager/ca/guard.py.
+on the TLS port have been checked by manager/auth/ca/authorizer.py.
 """
 
 from __future__ import annotations
@@ -14,8 +14,9 @@ import structlog
 from aiohttp import web
 from msgspec.structs import replace
 
-from common import caller, http
-from common.caller import Caller
+from common.api import http
+from common.auth import caller
+from common.auth.caller import Caller
 from common.errors import Forbidden, InvalidArgument, NotFound, Unavailable
 from common.identity.certificate import Certificate
 from common.identity.requests import (
@@ -32,14 +33,14 @@ from common.identity.tls import LOCKED_ROLE, Peer
 from common.ids import object_id
 from common.model import Cluster, Node, NodeDescription, NodeSpec
 from manager.api.context import Context, Endpoints
-from manager.ca.authority import issue_certificate, issuing_root
-from manager.ca.guard import PEER_KEY
-from manager.ca.removal import effective_role
-from manager.ca.tokens import build_join_tokens, role_for_token
+from manager.auth.ca.authority import issue_certificate, issuing_root
+from manager.auth.ca.authorizer import PEER_KEY
+from manager.auth.ca.removal import effective_role
+from manager.auth.ca.tokens import build_join_tokens, role_for_token
 from manager.state import audit
 from manager.state.lookup import manager_addresses
 from manager.store.base import Change, Put, View
-from manager.validation.releases import check_new_manager
+from manager.validation.version_skew import check_new_manager
 
 RENEWAL_GRACE_PERIOD = timedelta(days=30)  # how long after expiry a node can still renew with its key
 RENEWAL_COMMIT_TIMEOUT = 3.0  # seconds a renewal waits for its commit
@@ -96,7 +97,7 @@ class NodeCertificateApi(Endpoints):
 
     async def renew_expired(self, request: web.Request) -> web.Response:
         """Renew a certificate that expired while its node was offline. The node authenticates with that certificate's key."""
-        from manager.ca.certificates import certificate_identity, check_chain, matches_csr
+        from manager.auth.ca.certificates import certificate_identity, check_chain, matches_csr
 
         given = await http.read_json(request, RenewRequest)
         cluster = await self._latest_cluster()

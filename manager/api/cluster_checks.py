@@ -5,21 +5,21 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
-from common.checkup import ERROR, WARNING, Finding, expiry_findings
 from common.identity.certificate import Certificate, parse_pem_bundle
 from common.model import Cluster, Node, Receiver, RegistryAccount, RegistryContent, Service, WebCertificate
-from manager.allocator.nodes import ingress_exhaustion_warnings, subnet_overlap_warnings
+from common.protocol.checkup import ERROR, WARNING, Finding, expiry_findings
 from manager.api import volume_checks
-from manager.api.web_facts import PORT_CONFLICT_HINT
-from manager.raft.node import NO_LEADER_MESSAGE
-from manager.registry.placing import is_fully_replicated
+from manager.api.web_details import PORT_CONFLICT_HINT
+from manager.registry.replication import is_fully_replicated
+from manager.scheduling.allocator.nodes import ingress_exhaustion_warnings, subnet_overlap_warnings
+from manager.state.canary import awaits_approval
 from manager.state.health import CONVERGING, HEALTHY, assess_health
 from manager.state.lookup import node_name, summarize_names, unique_node_name
-from manager.state.ports import describe_port_conflict
+from manager.state.port_conflicts import describe_port_conflict
 from manager.state.runs import last_run_error
-from manager.state.trials import awaits_approval
 from manager.store.base import View
-from manager.validation.releases import describe_unreadable_objects
+from manager.store.raft.node import NO_LEADER_MESSAGE
+from manager.validation.version_skew import describe_unreadable_objects
 
 
 class ClusterState(NamedTuple):

@@ -8,17 +8,18 @@ from typing import TYPE_CHECKING, TypeVar
 
 from aiohttp import web
 
-from common import caller, http
+from common.api import http
+from common.auth import caller
 from common.errors import ShoalError, Unavailable, VersionConflict
-from manager.api.web_names import HostnameChecker
+from manager.api.web_dns import HostnameChecker
 from manager.state import audit
-from manager.state.seen import view_for_caller
+from manager.state.scoped_view import view_for_caller
 from manager.store.base import Change, Store, View
 from manager.validation.confinement import authorize_changes
 
 if TYPE_CHECKING:
+    from manager.controllers.members import ConsensusGroup
     from manager.dispatcher.dispatcher import Dispatcher
-    from manager.members import ConsensusGroup
     from manager.state.vault import Vault
 
 T = TypeVar("T")

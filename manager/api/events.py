@@ -9,13 +9,13 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from common import http
+from common.api import http
 from common.model import Config, Network, Node, RegistryAccount, Secret, Service, Task, User, VolumeHome, WebCertificate
 from common.model.service import ScalingStatus
 from manager.api.context import Endpoints
+from manager.state.canary import awaits_approval
 from manager.state.lookup import node_name, object_names
 from manager.state.runs import COMPLETE, FAILED
-from manager.state.trials import awaits_approval
 from manager.store.base import ObjectChange, StoredObject, View
 
 EVENT_KINDS = (Service, Node, Secret, Config, Network, User, WebCertificate, VolumeHome, RegistryAccount)

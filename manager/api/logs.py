@@ -10,14 +10,15 @@ from functools import partial
 
 from aiohttp import web
 
-from common import http, wire
+from common.api import http
+from common.api.timestamps import parse_datetime
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.model import Service, Task, TaskState
-from common.moments import parse_datetime
+from common.protocol import wire
 from manager.api.context import Context, Endpoints
-from manager.api.glance import stack_name_of
-from manager.api.log_order import LogMerger
-from manager.api.log_reading import TaskLogReader
+from manager.api.log_merge import LogMerger
+from manager.api.log_reader import TaskLogReader
+from manager.api.summaries import stack_name_of
 from manager.state.lookup import require_object
 from manager.state.specs import task_spec
 from manager.store.base import Event

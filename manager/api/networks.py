@@ -9,26 +9,26 @@ from aiohttp import web
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from common import http
+from common.api import http
+from common.api.filters import Filters
+from common.api.network_filters import NETWORK_FILTERS, PRUNE_FILTERS, matches_network_filters
+from common.api.timestamps import parse_datetime
 from common.errors import Conflict, Forbidden
-from common.filters import Filters
 from common.ids import object_id
 from common.model import Network, NetworkInspect, NetworkSpec, Node, Service, Task
 from common.model.network import PeerInfo
-from common.moments import parse_datetime
-from common.networkfilters import NETWORK_FILTERS, PRUNE_FILTERS, matches_network_filters
-from common.wire import Backend, ServiceEndpoint
-from manager.allocator import networks as allocation
-from manager.allocator.addresses import AddressAllocator
+from common.protocol.wire import Backend, ServiceEndpoint
 from manager.api.context import Endpoints
 from manager.dispatcher import endpoints
 from manager.dispatcher.peers import data_path_address
+from manager.scheduling.allocator import networks as allocation
+from manager.scheduling.allocator.addresses import AddressAllocator
 from manager.state.bootstrap import is_predefined_network
 from manager.state.lookup import require_object
 from manager.store.base import Change, Delete, Put, View
 from manager.validation.confinement import check_stack_prefix
+from manager.validation.in_use import attached_containers, check_network_unused, is_network_unused
 from manager.validation.network import check_network
-from manager.validation.use import attached_containers, check_network_unused, is_network_unused
 
 
 class NetworksApi(Endpoints):

@@ -9,18 +9,18 @@ from contextlib import suppress
 from aiohttp import web
 from msgspec.structs import replace
 
-from common import http
+from common.api import http
+from common.api.filters import Filters
 from common.errors import Conflict, InvalidArgument, NotFound, VersionConflict
-from common.filters import Filters
 from common.model import Node, NodeSpec
-from manager.allocator.nodes import node_network_errors
-from manager.api import shapes
+from manager.api import serializers
 from manager.api.context import Endpoints
-from manager.ca import removal
+from manager.auth.ca import removal
+from manager.scheduling.allocator.nodes import node_network_errors
 from manager.state.lookup import node_name, require_object
 from manager.store.base import Change, Put, View
 from manager.validation.names import check_labels
-from manager.validation.releases import check_new_manager
+from manager.validation.version_skew import check_new_manager
 
 DEMOTE_SELF_PATH = "/shoal/v1/members/farewell"
 REMOVE_LOST_MANAGERS_PATH = "/shoal/v1/members/forced"  # outside the paths exposed to clients
@@ -45,12 +45,12 @@ class NodesApi(Endpoints):
         view = self._context.view
         told = node_network_errors(view)
         nodes = [node for node in view.all(Node) if _matches_filters(node, filters)]
-        return http.json_response([shapes.node_json(node, told.get(node.id, "")) for node in nodes])
+        return http.json_response([serializers.node_json(node, told.get(node.id, "")) for node in nodes])
 
     async def inspect(self, request: web.Request) -> web.Response:
         view = self._context.view
         node = self._find_node(view, request)
-        return http.json_response(shapes.node_json(node, node_network_errors(view).get(node.id, "")))
+        return http.json_response(serializers.node_json(node, node_network_errors(view).get(node.id, "")))
 
     async def update(self, request: web.Request) -> web.Response:
         spec = await http.read_json(request, NodeSpec)

@@ -8,9 +8,10 @@ from pathlib import Path
 
 from aiohttp import web
 
-from common import caller, heldports
-from common.caller import DEPLOY
-from manager.state.ports import UNKNOWN_HOLDER
+from common.auth import caller
+from common.auth.caller import DEPLOY
+from common.protocol import used_ports
+from manager.state.port_conflicts import UNKNOWN_HOLDER
 
 REDACTED_PORT_OWNER = "container of somebody else"  # shown to deploy users instead of the container's name
 _TCP_LISTEN = "0A"  # TCP_LISTEN in /proc/net/tcp
@@ -20,9 +21,9 @@ _PROC_NET_DIR = Path("/proc/self/net")
 async def local_port_owners(request: web.Request) -> dict[str, str]:
     """Map each port in use ("8080/tcp") to its owner: a process, a container or the registry."""
     programs = await asyncio.to_thread(lambda: [*listening_tcp_ports(_PROC_NET_DIR)])
-    told = heldports.parse_used_ports(request.headers)
+    told = used_ports.parse_used_ports(request.headers)
     if caller.current().role == DEPLOY:
-        told = {port: REDACTED_PORT_OWNER if heldports.is_container_owner(who) else who for port, who in told.items()}
+        told = {port: REDACTED_PORT_OWNER if used_ports.is_container_owner(who) else who for port, who in told.items()}
     return {**dict.fromkeys(programs, UNKNOWN_HOLDER), **told}
 
 

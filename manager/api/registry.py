@@ -1,4 +1,5 @@
-"""Serves the cluster registry's metadata to the nodes. The protocol is in common/registry.py and the logic in manager/registry.
+"""Serves the cluster registry's metadata to the nodes. The protocol is in common/protocol/registry_api.py and the logic in
+manager/registry.
 
 Reads are linearizable as long as a quorum responds in time, so an image can be pulled as soon as it has been pushed.
 """
@@ -14,16 +15,18 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from common import caller, http, registry
+from common.api import http
+from common.auth import caller
 from common.errors import InvalidArgument, Unavailable
 from common.model import Cluster, Node, RegistryBlob, RegistryContent, RegistryManifest, RegistryTag
+from common.protocol import registry_api
 from manager.api.context import Endpoints
-from manager.ca.guard import check_node_identity, is_manager_request
-from manager.registry import changing, collecting, finding, placing
-from manager.state.seen import view_for_caller
+from manager.auth.ca.authorizer import check_node_identity, is_manager_request
+from manager.registry import garbage_collection, mutations, queries, replication
+from manager.state.scoped_view import view_for_caller
 from manager.store.base import Change, Put, View
 
-Q = TypeVar("Q", bound=registry.Message)
+Q = TypeVar("Q", bound=registry_api.Message)
 READ_BARRIER_TIMEOUT = 2.0  # seconds
 MAX_BLOB_REPLICAS = 7
 
@@ -31,26 +34,26 @@ MAX_BLOB_REPLICAS = 7
 class RegistryApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         reads: dict[str, tuple[type[Any], Callable[[View, Any], msgspec.Struct]]] = {
-            registry.FIND_MANIFEST: (registry.FindManifest, finding.find_manifest),
-            registry.FIND_BLOB: (registry.FindBlob, finding.find_blob),
-            registry.TAGS: (registry.ListRequest, finding.list_names),
-            registry.REPOSITORIES: (registry.ListRequest, finding.list_names),
-            registry.REFERRERS: (registry.FindReferrers, finding.find_referrers),
-            registry.USAGE: (registry.Message, lambda view, _: _disk_usage(view)),
-            registry.CHECK_REPLICATION: (registry.CheckReplication, _pending_replication),
-            registry.FIND_SOURCES: (registry.FindSources, self._find_sources),
+            registry_api.FIND_MANIFEST: (registry_api.FindManifest, queries.find_manifest),
+            registry_api.FIND_BLOB: (registry_api.FindBlob, queries.find_blob),
+            registry_api.TAGS: (registry_api.ListRequest, queries.list_names),
+            registry_api.REPOSITORIES: (registry_api.ListRequest, queries.list_names),
+            registry_api.REFERRERS: (registry_api.FindReferrers, queries.find_referrers),
+            registry_api.USAGE: (registry_api.Message, lambda view, _: _disk_usage(view)),
+            registry_api.CHECK_REPLICATION: (registry_api.CheckReplication, _pending_replication),
+            registry_api.FIND_SOURCES: (registry_api.FindSources, self._find_sources),
         }
         writes: dict[str, tuple[type[Any], Callable[[View, Any], tuple[Sequence[Change], Any]]]] = {
-            registry.PUT_MANIFEST: (registry.PutManifest, changing.put_manifest),
-            registry.PUT_BLOB: (registry.PutBlob, lambda view, given: (changing.put_blob(view, given), None)),
-            registry.MOUNT: (registry.MountBlob, changing.mount_blob),
-            registry.DELETE: (registry.DeleteRequest, changing.delete_reference),
-            registry.REPORT_HELD: (
-                registry.HeldContent,
-                lambda view, given: (changing.record_fetched_blobs(view, given), None),
+            registry_api.PUT_MANIFEST: (registry_api.PutManifest, mutations.put_manifest),
+            registry_api.PUT_BLOB: (registry_api.PutBlob, lambda view, given: (mutations.put_blob(view, given), None)),
+            registry_api.MOUNT: (registry_api.MountBlob, mutations.mount_blob),
+            registry_api.DELETE: (registry_api.DeleteRequest, mutations.delete_reference),
+            registry_api.REPORT_HELD: (
+                registry_api.HeldContent,
+                lambda view, given: (mutations.record_fetched_blobs(view, given), None),
             ),
-            registry.COLLECT: (registry.CollectGarbage, collecting.collect_garbage),
-            registry.CONFIGURE: (registry.ConfigureRequest, _configure_registry),
+            registry_api.COLLECT: (registry_api.CollectGarbage, garbage_collection.collect_garbage),
+            registry_api.CONFIGURE: (registry_api.ConfigureRequest, _configure_registry),
         }
         return [
             *(web.post(path, self._read_handler(*how)) for path, how in reads.items()),
@@ -80,35 +83,37 @@ class RegistryApi(Endpoints):
             managing = is_manager_request(request, self._context.view)
 
             def authorize_and_build(view: View) -> tuple[Sequence[Change], Any]:
-                if isinstance(given, registry.PutManifest) and not managing:
-                    changing.check_tag_ownership(view, given)
+                if isinstance(given, registry_api.PutManifest) and not managing:
+                    mutations.check_tag_ownership(view, given)
                 return build(view_for_caller(view, caller.current()), given)
 
             return http.json_response(await self._context.transact(authorize_and_build))
 
         return handle
 
-    def _find_sources(self, view: View, asked: registry.FindSources) -> registry.Sources:
+    def _find_sources(self, view: View, asked: registry_api.FindSources) -> registry_api.Sources:
         content = view.get(RegistryContent, asked.digest)
         sharing = self._context.dispatcher.sharing
         holders = [id for id in content.holders if id != asked.node_id] if content is not None else []
         found = [sharing.grant_source(id, asked.node_id, asked.digest) for id in holders]
-        return registry.Sources(sources=[source for source in found if source.address])
+        return registry_api.Sources(sources=[source for source in found if source.address])
 
 
-def _check_sender_node(request: web.Request, asked: registry.Message) -> None:
-    if isinstance(asked, (registry.PutBlob, registry.PutManifest, registry.HeldContent, registry.FindSources)):
+def _check_sender_node(request: web.Request, asked: registry_api.Message) -> None:
+    if isinstance(
+        asked, (registry_api.PutBlob, registry_api.PutManifest, registry_api.HeldContent, registry_api.FindSources)
+    ):
         check_node_identity(request, asked.node_id)
 
 
-def _pending_replication(view: View, asked: registry.CheckReplication) -> registry.ReplicationStatus:
+def _pending_replication(view: View, asked: registry_api.CheckReplication) -> registry_api.ReplicationStatus:
     contents = [view.get(RegistryContent, digest) for digest in asked.digests]
-    return registry.ReplicationStatus(
-        waiting=[c.id for c in contents if c is not None and not placing.is_fully_replicated(view, c)]
+    return registry_api.ReplicationStatus(
+        waiting=[c.id for c in contents if c is not None and not replication.is_fully_replicated(view, c)]
     )
 
 
-def _configure_registry(view: View, given: registry.ConfigureRequest) -> tuple[Sequence[Change], None]:
+def _configure_registry(view: View, given: registry_api.ConfigureRequest) -> tuple[Sequence[Change], None]:
     cluster = next(iter(view.all(Cluster)))
     config = cluster.registry
     if given.copies is not None:
@@ -124,28 +129,30 @@ def _configure_registry(view: View, given: registry.ConfigureRequest) -> tuple[S
     return [Put(replace(cluster, registry=config))] if config != cluster.registry else [], None
 
 
-def _disk_usage(view: View) -> registry.RegistryUsage:
+def _disk_usage(view: View) -> registry_api.RegistryUsage:
     """Return the registry's disk usage by repository and by node."""
     contents = [*view.all(RegistryContent)]
-    idle = {blob.content: blob.size for blob in view.all(RegistryBlob) if collecting.is_unreferenced(view, blob)}
-    return registry.RegistryUsage(
-        config=placing.registry_config(view),
+    idle = {
+        blob.content: blob.size for blob in view.all(RegistryBlob) if garbage_collection.is_unreferenced(view, blob)
+    }
+    return registry_api.RegistryUsage(
+        config=replication.registry_config(view),
         repositories=[
             _repository_usage(view, name)
-            for name in sorted(finding.repository_names(view), key=finding.lexical_sort_key)
+            for name in sorted(queries.repository_names(view), key=queries.lexical_sort_key)
         ],
         nodes=[_node_usage(view, node) for node in sorted(view.all(Node), key=lambda node: node.description.hostname)],
         blobs=len(contents),
         size=sum(content.size for content in contents),
         idle=sum(idle.values()),
-        thin=sum(not placing.is_fully_replicated(view, content) for content in contents),
+        thin=sum(not replication.is_fully_replicated(view, content) for content in contents),
     )
 
 
-def _repository_usage(view: View, name: str) -> registry.RepositoryUsage:
+def _repository_usage(view: View, name: str) -> registry_api.RepositoryUsage:
     blobs = view.find(RegistryBlob, "repository", name)
     manifests = view.find(RegistryManifest, "repository", name)
-    return registry.RepositoryUsage(
+    return registry_api.RepositoryUsage(
         name=name,
         tags=len(view.find(RegistryTag, "repository", name)),
         manifests=len(manifests),
@@ -154,10 +161,10 @@ def _repository_usage(view: View, name: str) -> registry.RepositoryUsage:
     )
 
 
-def _node_usage(view: View, node: Node) -> registry.NodeUsage:
+def _node_usage(view: View, node: Node) -> registry_api.NodeUsage:
     concerned = view.find(RegistryContent, "node", node.id)
     held = [content for content in concerned if node.id in content.holders]
-    return registry.NodeUsage(
+    return registry_api.NodeUsage(
         id=node.id,
         hostname=node.description.hostname,
         blobs=len(held),

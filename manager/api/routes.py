@@ -4,28 +4,29 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from manager.api.absence import OkToStopApi
-from manager.api.approving import CanaryApprovalApi
+from manager.api.attachments import AttachmentsApi
 from manager.api.audit import AuditApi
+from manager.api.backup_targets import BackupTargetsApi
 from manager.api.balance import RebalanceApi
 from manager.api.ca import NodeCertificateApi
-from manager.api.checkup import DoctorApi, NetworkDoctorApi
+from manager.api.canary_approval import CanaryApprovalApi
 from manager.api.context import Context
+from manager.api.doctor import DoctorApi, NetworkDoctorApi
+from manager.api.downgrade import DowngradeApi
 from manager.api.events import EventsApi
-from manager.api.files import ConfigsApi, SecretsApi
-from manager.api.forgetting import DowngradeApi
-from manager.api.guests import AttachmentsApi
+from manager.api.job_runs import JobRunsApi
+from manager.api.locate import LocateApi
 from manager.api.logs import LogsApi
 from manager.api.networks import NetworksApi
 from manager.api.nodes import NodesApi
+from manager.api.ok_to_stop import OkToStopApi
 from manager.api.registry import RegistryApi
-from manager.api.runs import JobRunsApi
+from manager.api.secrets_configs import ConfigsApi, SecretsApi
 from manager.api.service_plan import ServicePlanApi
 from manager.api.services import ServicesApi
 from manager.api.stacks import StacksApi
-from manager.api.stopping import StartStopApi
+from manager.api.start_stop import StartStopApi
 from manager.api.swarm import SwarmApi
-from manager.api.targets import BackupTargetsApi
 from manager.api.tasks import TasksApi
 from manager.api.tokens import TokensApi
 from manager.api.usage import UsageHistoryApi
@@ -34,7 +35,6 @@ from manager.api.volume_references import VolumeReferencesApi
 from manager.api.volumes import VolumesApi
 from manager.api.watch import WatchApi
 from manager.api.web import WebRoutesApi
-from manager.api.whereabouts import LocateApi
 
 
 def routes(context: Context) -> list[web.RouteDef]:

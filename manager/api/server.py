@@ -1,6 +1,6 @@
 """The manager's two HTTP servers: a UNIX socket for the local daemon and a TLS port for other nodes.
 
-manager/ca/guard.py authorizes requests on the TLS port.
+manager/auth/ca/authorizer.py authorizes requests on the TLS port.
 """
 
 from __future__ import annotations
@@ -14,15 +14,16 @@ from pathlib import Path
 import structlog
 from aiohttp import web
 
-from common import caller, http, rights
-from common.caller import FORWARDED_HEADER
+from common.api import http
+from common.api.unauthenticated import close_after_response, serve_tls
+from common.auth import caller, route_policy
+from common.auth.caller import FORWARDED_HEADER
+from common.auth.redaction import redact_response
 from common.errors import Unavailable
 from common.identity.tls import Tls
-from common.redaction import redact_response
-from common.unauthenticated import close_after_response, serve_tls
 from manager.api.ca import NodeCertificateApi
 from manager.api.context import Context
-from manager.ca.guard import PeerAuthorizer
+from manager.auth.ca.authorizer import PeerAuthorizer
 from manager.state import audit
 from manager.store.base import Store
 
@@ -60,7 +61,7 @@ async def authorize_caller(request: web.Request, handler: http.Handler) -> web.S
         return await handler(request)
     resource = request.match_info.route.resource
     if resource is not None:
-        rights.check_route_access(asker, request.method, resource.canonical)
+        route_policy.check_route_access(asker, request.method, resource.canonical)
     return await redact_response(await handler(request), asker)
 
 

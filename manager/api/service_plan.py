@@ -6,18 +6,19 @@ from collections.abc import Sequence
 
 from aiohttp import web
 
-from common import caller, http
+from common.api import http
+from common.auth import caller
 from common.model import Service, ServiceSpec
+from manager.api.confined_specs import merge_client_spec
 from manager.api.context import Endpoints
-from manager.api.of_stacks import merge_client_spec
 from manager.api.services import roll_back_service
-from manager.stacks.deploying import PlannedDeploy
-from manager.stacks.fitting import annotate_capacity
+from manager.stacks.capacity import annotate_capacity
 from manager.stacks.plan import Plan
+from manager.stacks.planner import PlannedDeploy
 from manager.stacks.services import plan_service_update
 from manager.state.lookup import require_object
 from manager.store.base import Change, Put, View
-from manager.validation.accepted import admit_service_update
+from manager.validation.admission import admit_service_update
 from manager.validation.autoscale import check_manual_scaling
 from manager.validation.confinement import authorize_changes
 

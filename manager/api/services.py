@@ -8,33 +8,33 @@ from typing import Any
 from aiohttp import web
 from msgspec.structs import replace
 
-from common import http
+from common.api import http
+from common.api.filters import Filters
 from common.errors import InvalidArgument, VersionConflict
-from common.filters import Filters
 from common.ids import object_id
 from common.model import EndpointSpec, Node, Service, ServiceSpec, Task, TaskState, UpdateStatus
-from common.names import random_name
-from manager.api import accounts, shapes, uses
+from common.text.random_names import random_name
+from manager.api import reference_filters, registry_auth, serializers
+from manager.api.confined_specs import merge_client_spec, with_default_network
 from manager.api.context import Context, Endpoints
-from manager.api.of_stacks import merge_client_spec, with_default_network
 from manager.api.ports import local_port_owners
 from manager.api.web import service_urls
 from manager.loops.reaper import service_removal_changes
-from manager.scheduler.balance import unmovable_reason
-from manager.scheduler.placement import preference_warnings
-from manager.state import logins
+from manager.scheduling.scheduler.balance import unmovable_reason
+from manager.scheduling.scheduler.placement import preference_warnings
+from manager.state import cluster_credentials
+from manager.state.canary import rollback_target
 from manager.state.health import ServiceHealth, assess_health, describe_service_wait
-from manager.state.labels import traefik_label_warnings
 from manager.state.lookup import require_object
-from manager.state.ports import describe_port_conflict, find_port_conflicts
+from manager.state.port_conflicts import describe_port_conflict, find_port_conflicts
 from manager.state.slots import current_generation, desired_replicas, is_job, is_on_lost_node, service_mode_name
 from manager.state.specs import apply_service_spec
-from manager.state.trials import rollback_target
+from manager.state.traefik_labels import traefik_label_warnings
 from manager.store.base import Change, Put, View
-from manager.validation.accepted import admit_new_service, admit_service_update, advance_job_iteration
+from manager.validation.admission import admit_new_service, admit_service_update, advance_job_iteration
 from manager.validation.autoscale import check_manual_scaling
 
-FILTERS = ("id", "label", "mode", "name", *uses.FILTERS)
+FILTERS = ("id", "label", "mode", "name", *reference_filters.FILTERS)
 
 
 class ServicesApi(Endpoints):
@@ -50,7 +50,7 @@ class ServicesApi(Endpoints):
     async def list(self, request: web.Request) -> web.Response:
         filters = Filters.parse(request.query.get("filters"), FILTERS)
         view = self._context.view
-        users, status = uses.matching_service_ids(view, filters), http.query_bool(request, "status")
+        users, status = reference_filters.matching_service_ids(view, filters), http.query_bool(request, "status")
         wanted = (s for s in view.all(Service) if _matches_filters(s, filters) and (users is None or s.id in users))
         return http.json_response([_list_entry_json(view, service, status=status) for service in wanted])
 
@@ -59,7 +59,7 @@ class ServicesApi(Endpoints):
         service = require_object(view, Service, request.match_info["id"])
         defaults = http.query_bool(request, "insertDefaults")
         waits, there = describe_service_wait(view, service), service_urls(view, service)
-        shown = shapes.service_json(service, defaults=defaults, waits=waits, urls=there)
+        shown = serializers.service_json(service, defaults=defaults, waits=waits, urls=there)
         return http.json_response(
             shown | _explanation_json(view, service) if http.query_bool(request, "explain") else shown
         )
@@ -67,7 +67,7 @@ class ServicesApi(Endpoints):
     async def create(self, request: web.Request) -> web.Response:
         given = await http.read_json(request, ServiceSpec)
         id = object_id()
-        account = accounts.credentials_for_create(self._context.vault, id, given, request)
+        account = registry_auth.credentials_for_create(self._context.vault, id, given, request)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             spec = given if given.name else replace(given, name=_generate_name(view))
@@ -89,7 +89,7 @@ class ServicesApi(Endpoints):
             service = require_object(view, Service, request.match_info["id"])
             if not service.respecified_at < seen <= service.version.index:
                 raise VersionConflict("update out of sequence", ("service", service.id))
-            account, before = accounts.credentials_for_update(
+            account, before = registry_auth.credentials_for_update(
                 self._context.vault, service, given, request, back=bool(back)
             )
             if back:
@@ -163,10 +163,12 @@ def _matches_filters(service: Service, filters: Filters) -> bool:
 
 
 def _list_entry_json(view: View, service: Service, *, status: bool) -> dict[str, Any]:
-    shown = shapes.service_json(service, waits=describe_service_wait(view, service), urls=service_urls(view, service))
+    shown = serializers.service_json(
+        service, waits=describe_service_wait(view, service), urls=service_urls(view, service)
+    )
     if status:
         now = assess_health(view, service)
-        shown["Health"] = {name.capitalize(): value for name, value in shapes.to_json(now).items()}
+        shown["Health"] = {name.capitalize(): value for name, value in serializers.to_json(now).items()}
         shown["ServiceStatus"] = _task_counts(view, service, now)
     return shown
 
@@ -176,7 +178,9 @@ def _explanation_json(view: View, service: Service) -> dict[str, str]:
     why = unmovable_reason(service)
     return {
         "Rebalancing": f"tasks stay: {why}" if why else "tasks may move",
-        "RegistryAccount": ", ".join(map(logins.describe_credentials, logins.credentials_for_service(view, service))),
+        "RegistryAccount": ", ".join(
+            map(cluster_credentials.describe_credentials, cluster_credentials.credentials_for_service(view, service))
+        ),
     }
 
 

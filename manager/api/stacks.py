@@ -9,26 +9,27 @@ from typing import Any
 from aiohttp import web
 from msgspec.structs import replace
 
-from common import caller, http
+from common.api import http
+from common.auth import caller
 from common.compose.names import check_stack_name
 from common.errors import InvalidArgument, NotFound
 from common.model import Deployment, GitOpsSource, Revision, Service, Stack
-from common.model.beyond import CONTAINER_EXTENSIONS
+from common.model.feature_gates import CONTAINER_EXTENSIONS
 from manager.api.context import Endpoints
 from manager.api.ports import local_port_owners
 from manager.dispatcher.liveness import current_heartbeat_timing
-from manager.stacks.deploying import PlannedDeploy, plan_deploy
-from manager.stacks.fitting import annotate_capacity
-from manager.stacks.follows import disable_sync, enable_sync, validate_gitops_settings
+from manager.stacks.capacity import annotate_capacity
+from manager.stacks.gitops import disable_sync, enable_sync, validate_gitops_settings
 from manager.stacks.plan import DeployRejected, Plan
+from manager.stacks.planner import PlannedDeploy, plan_deploy
 from manager.stacks.ports import check_port_conflicts
-from manager.stacks.prepared import prepare_deployment
-from manager.stacks.removing import plan_stack_removal
 from manager.stacks.revisions import deployment_from_revision, find_stack, get_revision, untracked_services
 from manager.stacks.services import VolumeMismatch
+from manager.stacks.teardown import plan_stack_removal
+from manager.stacks.translate import prepare_deployment
 from manager.store.base import Change, View
 from manager.validation import confinement
-from manager.validation.releases import check_managers_support
+from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/stacks"
 MAX_VOLUME_RETRIES = 4  # one per node heartbeat

@@ -14,10 +14,10 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from common import http
+from common.api import http
 from common.errors import Conflict, NotAcceptable, Unavailable, VersionConflict
+from common.identity.autolock import make_unlock_key
 from common.identity.identity import cluster_key_digest, new_key
-from common.identity.sealing import make_unlock_key
 from common.identity.tls import Peer
 from common.model import (
     IPAM,
@@ -36,22 +36,22 @@ from common.model import (
     Task,
 )
 from common.model.node import EncryptionConfig, JoinSecrets, ManagerStatus
-from manager.allocator.services import find_ingress_network
-from manager.api import shapes
+from manager.api import serializers
 from manager.api.ca import certificate_response
 from manager.api.context import Endpoints
 from manager.api.docker_clients import check_swarm_initialized
-from manager.ca import removal
-from manager.ca.authority import initialize_ca, issue_certificate, issuing_root, probe_external_ca
-from manager.ca.rotation import apply_cluster_spec, managers_missing_next_key
-from manager.ca.tokens import JOIN_ROLES, build_join_tokens, rotate_join_secrets
-from manager.raft.node import NO_LEADER_MESSAGE
+from manager.auth.ca import removal
+from manager.auth.ca.authority import initialize_ca, issue_certificate, issuing_root, probe_external_ca
+from manager.auth.ca.rotation import apply_cluster_spec, managers_missing_next_key
+from manager.auth.ca.tokens import JOIN_ROLES, build_join_tokens, rotate_join_secrets
+from manager.scheduling.allocator.services import find_ingress_network
 from manager.state.bootstrap import bootstrap_changes, describe_local_node, is_predefined_network, new_manager_node
 from manager.state.lookup import node_name
 from manager.state.slots import remove_task
 from manager.state.specs import task_spec
 from manager.state.vault import Vault
 from manager.store.base import Change, Delete, Put, StoredObject, View
+from manager.store.raft.node import NO_LEADER_MESSAGE
 from manager.validation.swarm import InitRequest, check_cluster_spec, check_init_request, with_cluster_defaults
 
 DEFAULT_MANAGER_PORT = 2377
@@ -89,7 +89,7 @@ class SwarmApi(Endpoints):
     async def inspect(self, request: web.Request) -> web.Response:
         cluster = _require_cluster(self._context.view)
         check_swarm_initialized(cluster, request.headers.get("User-Agent", ""))
-        opened: dict[str, Any] = {"JoinTokens": shapes.to_json(build_join_tokens(cluster, self._context.vault))}
+        opened: dict[str, Any] = {"JoinTokens": serializers.to_json(build_join_tokens(cluster, self._context.vault))}
         if cluster.next_key:
             opened["KeyRotationAwaits"] = [
                 *map(node_name, managers_missing_next_key(cluster, self._context.view.all(Node)))
@@ -223,7 +223,7 @@ def _cluster_json(cluster: Cluster) -> dict[str, Any]:
         unlock_key=b"",
         network_keys=0,
     )
-    raw = shapes.object_json(hidden)
+    raw = serializers.object_json(hidden)
     raw.pop("JoinSecrets", None)
     raw["DefaultAddrPool"] = _outermost_pools(cluster.default_addr_pool)
     raw["SubnetSize"] = cluster.subnet_size
@@ -231,13 +231,13 @@ def _cluster_json(cluster: Cluster) -> dict[str, Any]:
     raw["KeyRotationInProgress"] = bool(cluster.next_key)
     raw["RootRotationInProgress"] = cluster.root_rotation is not None
     raw.setdefault("TLSInfo", {})
-    raw["Spec"] = shapes.to_json(cluster.spec) | {"Name": cluster.spec.name}
+    raw["Spec"] = serializers.to_json(cluster.spec) | {"Name": cluster.spec.name}
     raw["Spec"].setdefault("Labels", {})
     for name in ("Orchestration", "Raft", "Dispatcher", "EncryptionConfig"):
         field = {"EncryptionConfig": "encryption_config"}.get(name, name.lower())
-        raw["Spec"][name] = shapes.to_json(getattr(cluster.spec, field))
+        raw["Spec"][name] = serializers.to_json(getattr(cluster.spec, field))
     config = cluster.spec.ca_config
-    raw["Spec"]["CAConfig"] = {"NodeCertExpiry": config.node_cert_expiry} | shapes.to_json(config)
+    raw["Spec"]["CAConfig"] = {"NodeCertExpiry": config.node_cert_expiry} | serializers.to_json(config)
     raw["Spec"].setdefault("TaskDefaults", {})
     return raw
 

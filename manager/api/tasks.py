@@ -6,11 +6,11 @@ from collections.abc import Iterable
 
 from aiohttp import web
 
-from common import http
+from common.api import http
+from common.api.filters import Filters
 from common.errors import InvalidArgument
-from common.filters import Filters
 from common.model import Node, Service, Task, TaskState
-from manager.api import shapes
+from manager.api import serializers
 from manager.api.context import Endpoints
 from manager.state.lookup import find_object, require_object
 from manager.store.base import T, View
@@ -36,12 +36,12 @@ class TasksApi(Endpoints):
         nodes = _resolve_ids(view, Node, (own if name == "self" else name for name in filters.values("node")))
         tasks = _candidate_tasks(view, services, nodes)
         return http.json_response(
-            [shapes.task_json(view, task) for task in tasks if _matches_filters(view, task, filters, nodes)]
+            [serializers.task_json(view, task) for task in tasks if _matches_filters(view, task, filters, nodes)]
         )
 
     async def inspect(self, request: web.Request) -> web.Response:
         view = self._context.view
-        return http.json_response(shapes.task_json(view, require_object(view, Task, request.match_info["id"])))
+        return http.json_response(serializers.task_json(view, require_object(view, Task, request.match_info["id"])))
 
 
 def _resolve_ids(view: View, kind: type[T], names: Iterable[str]) -> set[str] | None:

@@ -6,10 +6,11 @@ from contextlib import suppress
 
 from aiohttp import web
 
-from common import http, tickets
+from common.api import http
+from common.auth import tickets
 from common.errors import Unavailable
-from manager.ca.guard import PEER_KEY
-from manager.remote.managers import RemoteManagers
+from manager.auth.ca.authorizer import PEER_KEY
+from manager.dispatcher.remote.managers import RemoteManagers
 
 LEADER_REQUEST_TIMEOUT = 5.0  # seconds
 

@@ -9,19 +9,21 @@ from datetime import UTC, datetime, timedelta
 from aiohttp import web
 from msgspec.structs import replace
 
-from common import caller, http, users
+from common.api import http
+from common.auth import caller
 from common.errors import Conflict, InvalidArgument, NotFound, Unauthorized
 from common.model import EPOCH, Credential, Token, User
 from common.model.base import Spec
-from common.model.beyond import TOKENS
+from common.model.feature_gates import TOKENS
 from common.model.user import TOKEN
-from manager.api import shapes
+from common.protocol import users_api
+from manager.api import serializers
 from manager.api.context import Endpoints
 from manager.api.users import DEFAULT_CREDENTIAL_LIFETIME, PATH, IssuedCredential, check_lifetime, check_locally_managed
-from manager.state import credentials
+from manager.state import user_credentials
 from manager.state.lookup import require_object
 from manager.store.base import Change, Put, View
-from manager.validation.releases import check_managers_support, find_outdated_manager
+from manager.validation.version_skew import check_managers_support, find_outdated_manager
 
 _TOKEN_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_. -]{0,62}")
 
@@ -39,15 +41,17 @@ class TokensApi(Endpoints):
             web.get(f"{PATH}/{{name}}/tokens", self.list),
             web.post(f"{PATH}/{{name}}/tokens", self.add),
             web.delete(f"{PATH}/{{name}}/tokens/{{id}}", self.revoke),
-            web.post(users.DASHBOARD_TOKEN_PATH, self.create_session),
-            web.delete(users.DASHBOARD_TOKEN_PATH, self.revoke_session),
+            web.post(users_api.DASHBOARD_TOKEN_PATH, self.create_session),
+            web.delete(users_api.DASHBOARD_TOKEN_PATH, self.revoke_session),
         ]
 
     async def list(self, request: web.Request) -> web.Response:
-        user = credentials.prune_sessions(
+        user = user_credentials.prune_sessions(
             require_object(self._context.view, User, request.match_info["name"]), datetime.now(UTC)
         )
-        return http.json_response([_credential_json(kind, known) for kind, known in credentials.iter_credentials(user)])
+        return http.json_response(
+            [_credential_json(kind, known) for kind, known in user_credentials.iter_credentials(user)]
+        )
 
     async def add(self, request: web.Request) -> web.Response:
         wish = await http.read_json(request, CreateTokenRequest)
@@ -56,9 +60,9 @@ class TokensApi(Endpoints):
                 f"invalid name of a token {wish.name[:100]!r}: letters, digits, spaces and _.- after a letter or digit, at most 63"
             )
         check_lifetime(wish.expires)
-        token, now = users.new_token(), datetime.now(UTC)
+        token, now = users_api.new_token(), datetime.now(UTC)
         made = Token(
-            digest=users.credential_digest(token.encode()),
+            digest=users_api.credential_digest(token.encode()),
             until=now + timedelta(seconds=wish.expires),
             name=wish.name,
             created_at=now,
@@ -71,9 +75,9 @@ class TokensApi(Endpoints):
                 raise Conflict(
                     f"user {user.spec.name} has a token {wish.name} already: revoke it, or take another name"
                 )
-            if len(user.tokens) >= credentials.MAX_TOKENS:
+            if len(user.tokens) >= user_credentials.MAX_TOKENS:
                 raise Conflict(
-                    f"user {user.spec.name} has {credentials.MAX_TOKENS} tokens, and no more are possible: revoke one"
+                    f"user {user.spec.name} has {user_credentials.MAX_TOKENS} tokens, and no more are possible: revoke one"
                 )
             check_managers_support(view, TOKENS, "further tokens of users")
             return [Put(replace(user, tokens=[*user.tokens, made]))], user
@@ -86,12 +90,12 @@ class TokensApi(Endpoints):
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             user = require_object(view, User, request.match_info["name"])
-            found = [known for _, known in credentials.iter_credentials(user) if known.id == id]
+            found = [known for _, known in user_credentials.iter_credentials(user) if known.id == id]
             if not found:
                 raise NotFound(
                     f"user {user.spec.name} has no token {id}: `shoal user tokens {user.spec.name}` shows them"
                 )
-            return [Put(credentials.revoke_credential(user, found[0].digest, datetime.now(UTC)))], None
+            return [Put(user_credentials.revoke_credential(user, found[0].digest, datetime.now(UTC)))], None
 
         return await self._commit_and_respond(build)
 
@@ -99,43 +103,45 @@ class TokensApi(Endpoints):
 
     async def create_session(self, request: web.Request) -> web.Response:
         """Exchange a user's credential for a dashboard session token."""
-        asked = await http.read_json(request, users.DashboardTokenRequest)
-        token = users.new_token()
+        asked = await http.read_json(request, users_api.DashboardTokenRequest)
+        token = users_api.new_token()
 
-        def build(view: View) -> tuple[Sequence[Change], users.DashboardToken]:
+        def build(view: View) -> tuple[Sequence[Change], users_api.DashboardToken]:
             user, source = _authenticate(view, asked)
             if find_outdated_manager(view, TOKENS) or (isinstance(source, Token) and source.kind != TOKEN):
-                return [], users.DashboardToken()
-            made = credentials.new_dashboard_token(source, users.credential_digest(token.encode()), datetime.now(UTC))
-            after = credentials.with_session(user, made, datetime.now(UTC))
-            return [Put(after)], users.DashboardToken(token)
+                return [], users_api.DashboardToken()
+            made = user_credentials.new_dashboard_token(
+                source, users_api.credential_digest(token.encode()), datetime.now(UTC)
+            )
+            after = user_credentials.with_session(user, made, datetime.now(UTC))
+            return [Put(after)], users_api.DashboardToken(token)
 
         caller.set_caller(caller.DAEMON)  # users are not allowed to modify their own records
         return http.json_response(await self._context.transact(build))
 
     async def revoke_session(self, request: web.Request) -> web.Response:
         """Revoke a dashboard session token. Long-lived credentials are not affected."""
-        asked = await http.read_json(request, users.DashboardTokenRequest)
+        asked = await http.read_json(request, users_api.DashboardTokenRequest)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             user, shown = _authenticate(view, asked)
             is_session = isinstance(shown, Token) and shown.kind != TOKEN
             return [
-                Put(credentials.revoke_credential(user, shown.digest, datetime.now(UTC)))
+                Put(user_credentials.revoke_credential(user, shown.digest, datetime.now(UTC)))
             ] if is_session else [], None
 
         caller.set_caller(caller.DAEMON)
         return await self._commit_and_respond(build)
 
 
-def _authenticate(view: View, asked: users.DashboardTokenRequest) -> tuple[User, Credential]:
+def _authenticate(view: View, asked: users_api.DashboardTokenRequest) -> tuple[User, Credential]:
     """Return the user and the credential that the request presents. Raises Unauthorized."""
-    if (user := view.get(User, asked.user)) and (shown := credentials.find_credential(user, asked.digest)):
+    if (user := view.get(User, asked.user)) and (shown := user_credentials.find_credential(user, asked.digest)):
         return user, shown
     raise Unauthorized("this token is no user's of the cluster any more")
 
 
-def _credential_json(kind: str, known: Credential) -> shapes.Json:
+def _credential_json(kind: str, known: Credential) -> serializers.Json:
     """Serialize a credential without its digest."""
     named = known if isinstance(known, Token) else Token(digest=known.digest, until=known.until)
     times = {"CreatedAt": named.created_at, "UsedAt": known.used}

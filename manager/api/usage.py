@@ -8,16 +8,17 @@ from typing import Any
 
 from aiohttp import web
 
-from common import caller, http
-from common.caller import DEPLOY
+from common.api import http
+from common.auth import caller
+from common.auth.caller import DEPLOY
 from common.errors import InvalidArgument
 from common.model import Node, Service
-from common.wire import UsageSample
+from common.protocol.wire import UsageSample
 from manager.api.context import Endpoints
-from manager.api.glance import stack_name_of
+from manager.api.summaries import stack_name_of
+from manager.dispatcher.usage.points import DAY, HOUR, RETENTION_DAYS, SAMPLE_INTERVAL, UsagePoint, rescale_partial_step
 from manager.state.lookup import node_name, require_object
 from manager.store.base import View
-from manager.usage.points import DAY, HOUR, RETENTION_DAYS, SAMPLE_INTERVAL, UsagePoint, rescale_partial_step
 
 PATH = "/shoal/v1/cluster/usage/history"
 

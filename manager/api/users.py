@@ -13,8 +13,8 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from common import http, users
-from common.caller import DEPLOY, ROLES
+from common.api import http
+from common.auth.caller import DEPLOY, ROLES
 from common.compose.names import check_stack_name
 from common.errors import Conflict, InvalidArgument
 from common.identity.certificate import Certificate, parse_pem_bundle
@@ -22,15 +22,16 @@ from common.identity.tls import Peer
 from common.ids import object_id
 from common.model import Cluster, Credential, User, UserSpec
 from common.model.base import Spec
-from common.model.beyond import USERS
+from common.model.feature_gates import USERS
 from common.notation.web import parse_route
-from manager.api import shapes
+from common.protocol import users_api
+from manager.api import serializers
 from manager.api.context import Endpoints
-from manager.ca.authority import issue_certificate, issuing_root
-from manager.state import credentials
+from manager.auth.ca.authority import issue_certificate, issuing_root
+from manager.state import user_credentials
 from manager.state.lookup import require_object
 from manager.store.base import Change, Delete, ObjectChange, Put, View
-from manager.validation.releases import check_managers_support
+from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/users"
 DEFAULT_CREDENTIAL_LIFETIME = 365 * 24 * 3600  # seconds; the default credential lifetime
@@ -80,9 +81,9 @@ class UsersApi(Endpoints):
             web.post(f"{PATH}/{{name}}/update", self.update),
             web.post(f"{PATH}/{{name}}/renew", self.renew),
             web.delete(f"{PATH}/{{name}}", self.remove),
-            web.get(users.USERS_PATH, self.watch),
-            web.get(users.USERS_SYNC_PATH, self.read_barrier),
-            web.post(users.SERVER_CERTIFICATE_PATH, self.issue_server_certificate),
+            web.get(users_api.USERS_PATH, self.watch),
+            web.get(users_api.USERS_SYNC_PATH, self.read_barrier),
+            web.post(users_api.SERVER_CERTIFICATE_PATH, self.issue_server_certificate),
         ]
 
     async def list(self, _: web.Request) -> web.Response:
@@ -134,7 +135,7 @@ class UsersApi(Endpoints):
         def build(view: View) -> tuple[Sequence[Change], None]:
             known = require_object(view, User, user.id)
             renewed = replace(known, token=user.token, certificate=user.certificate)
-            return [Put(credentials.prune_sessions(renewed, datetime.now(UTC)))], None
+            return [Put(user_credentials.prune_sessions(renewed, datetime.now(UTC)))], None
 
         await self._context.transact(build)
         return http.json_response(issued)
@@ -151,14 +152,14 @@ class UsersApi(Endpoints):
         cluster, life = cluster_with_ca(self._context.view), timedelta(seconds=wish.expires)
         until = datetime.now(UTC) + life
         if not wish.csr:
-            token = users.new_token()
-            credential = Credential(digest=users.credential_digest(token.encode()), until=until)
+            token = users_api.new_token()
+            credential = Credential(digest=users_api.credential_digest(token.encode()), until=until)
             return replace(user, token=credential), IssuedCredential(id=user.id, token=token, until=until)
-        holder = Peer(user.id, users.USER_OU, cluster.id)
+        holder = Peer(user.id, users_api.USER_OU, cluster.id)
         certificate = await issue_certificate(cluster, self._context.vault, wish.csr, holder, life)
         end = datetime.fromtimestamp(Certificate.from_pem(certificate).not_after, UTC)
         until = min(until, end)  # an external CA may issue a longer-lived certificate
-        credential = Credential(digest=users.credential_digest(parse_pem_bundle(certificate)[0]), until=until)
+        credential = Credential(digest=users_api.credential_digest(parse_pem_bundle(certificate)[0]), until=until)
         issued = IssuedCredential(id=user.id, certificate=certificate, roots=cluster.tls_info.trust_root, until=until)
         return replace(user, certificate=credential), issued
 
@@ -170,7 +171,7 @@ class UsersApi(Endpoints):
     async def _stream_updates(self) -> AsyncGenerator[bytes, None]:
         events = self._context.store.watch()
         await self._context.store.barrier()
-        yield _encode_line(users.UsersUpdate(all=True, users=[*map(_auth_record, self._context.view.all(User))]))
+        yield _encode_line(users_api.UsersUpdate(all=True, users=[*map(_auth_record, self._context.view.all(User))]))
         async for event in events:
             if told := _user_updates(event.changes):
                 yield _encode_line(told)
@@ -180,9 +181,9 @@ class UsersApi(Endpoints):
         return http.empty_response()
 
     async def issue_server_certificate(self, request: web.Request) -> web.Response:
-        given = await http.read_json(request, users.ServerCertificateRequest)
+        given = await http.read_json(request, users_api.ServerCertificateRequest)
         cluster, holder = cluster_with_ca(self._context.view), self._context.node_id
-        peer = Peer(holder, users.SERVER_OU, cluster.id)
+        peer = Peer(holder, users_api.SERVER_OU, cluster.id)
         return http.json_response(
             await issue_certificate(cluster, self._context.vault, given.csr, peer, names=given.names)
         )
@@ -251,27 +252,27 @@ def _check_can_create(view: View, spec: UserSpec) -> None:
     check_managers_support(view, USERS, "users")
 
 
-def _user_json(user: User) -> shapes.Json:
+def _user_json(user: User) -> serializers.Json:
     """Serialize a user without credential digests."""
     shown = {"TokenUntil": user.token, "CertificateUntil": user.certificate}
-    plain = shapes.to_json(replace(user, token=None, certificate=None, tokens=[]))
+    plain = serializers.to_json(replace(user, token=None, certificate=None, tokens=[]))
     return plain | {name: credential.until for name, credential in shown.items() if credential is not None}
 
 
-def _user_updates(changes: Sequence[ObjectChange]) -> users.UsersUpdate | None:
+def _user_updates(changes: Sequence[ObjectChange]) -> users_api.UsersUpdate | None:
     """Return the user updates to send to the local node for these changes, or None if there are none."""
     mine = [changed for changed in changes if isinstance(changed.object, User)]
     put = [_auth_record(changed.after) for changed in mine if isinstance(changed.after, User)]
-    return users.UsersUpdate(users=put, gone=[c.object.id for c in mine if c.after is None]) if mine else None
+    return users_api.UsersUpdate(users=put, gone=[c.object.id for c in mine if c.after is None]) if mine else None
 
 
-def _auth_record(user: User) -> users.UserRecord:
+def _auth_record(user: User) -> users_api.UserRecord:
     shown = (
-        users.CredentialDigest(known.digest, known.until.timestamp(), known.used.timestamp())
-        for _, known in credentials.iter_credentials(user)
+        users_api.CredentialDigest(known.digest, known.until.timestamp(), known.used.timestamp())
+        for _, known in user_credentials.iter_credentials(user)
     )
-    return users.UserRecord(user.id, user.spec.name, user.spec.role, tuple(user.spec.stacks), tuple(shown))
+    return users_api.UserRecord(user.id, user.spec.name, user.spec.role, tuple(user.spec.stacks), tuple(shown))
 
 
-def _encode_line(told: users.UsersUpdate) -> bytes:
+def _encode_line(told: users_api.UsersUpdate) -> bytes:
     return msgspec.json.encode(told) + b"\n"

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import timedelta
 
-from common.checkup import WARNING, Finding
 from common.model import Service, VolumeHome
-from manager.scheduler.copies import has_current_replica, replica_shortage_reason
-from manager.state.homes import find_stranded_volumes
+from common.protocol.checkup import WARNING, Finding
+from manager.scheduling.scheduler.replicas import has_current_replica, replica_shortage_reason
 from manager.state.lookup import node_name
+from manager.state.volumes import find_stranded_volumes
 from manager.store.base import View
 
 INITIAL_REPLICATION_GRACE = timedelta(minutes=15)  # time a new volume has to create its replicas

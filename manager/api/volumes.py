@@ -8,19 +8,22 @@ from typing import Any
 from aiohttp import web
 from msgspec.structs import replace
 
-from common import caller, http
-from common.caller import DEPLOY
+from common.api import http
+from common.auth import caller
+from common.auth.caller import DEPLOY
 from common.errors import Conflict, NotFound
 from common.ids import object_id
 from common.model import EPOCH, Cluster, Node, Service, Volume, VolumeHome, VolumeSpec, VolumeState
 from common.model.base import EngineSpec
-from common.model.beyond import VOLUME_PLACEMENTS
-from common.sizes import format_size
+from common.model.feature_gates import VOLUME_PLACEMENTS
+from common.text.sizes import format_size
 from manager.api.context import Endpoints
-from manager.loops.moves import request_move
-from manager.scheduler.copies import can_host_volumes, has_free_space, replica_shortage_reason, volume_size
-from manager.scheduler.filters import node_allows
-from manager.state.homes import (
+from manager.loops.volume_moves import request_move
+from manager.scheduling.scheduler.filters import node_allows
+from manager.scheduling.scheduler.replicas import can_host_volumes, has_free_space, replica_shortage_reason, volume_size
+from manager.state.lookup import node_name, require_object
+from manager.state.scoped_view import StackOwnership
+from manager.state.volumes import (
     colocated_volumes,
     find_placement,
     is_node_ready,
@@ -28,10 +31,8 @@ from manager.state.homes import (
     mounted_volume_names,
     pinned_volume_users,
 )
-from manager.state.lookup import node_name, require_object
-from manager.state.seen import StackOwnership
 from manager.store.base import Change, Put, View
-from manager.validation.releases import check_managers_support
+from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/volumes"
 

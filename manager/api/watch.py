@@ -16,11 +16,11 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from common import caller, http
+from common.api import http
+from common.auth import caller
 from common.model import Node, Service, Stack, Task
-from manager.allocator.nodes import node_network_errors
 from manager.api.context import Endpoints
-from manager.api.glance import (
+from manager.api.summaries import (
     ServiceSummary,
     Summary,
     stack_name_of,
@@ -29,9 +29,10 @@ from manager.api.glance import (
     summarize_stack,
     summarize_task,
 )
-from manager.api.notes import start_wait_reason, task_status_message
+from manager.api.task_messages import start_wait_reason, task_status_message
+from manager.scheduling.allocator.nodes import node_network_errors
 from manager.state.health import HEALTHY
-from manager.state.seen import event_for_caller
+from manager.state.scoped_view import event_for_caller
 from manager.store.base import Event, StoredObject, View
 
 PATH = "/shoal/v1/cluster/watch"

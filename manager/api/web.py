@@ -9,11 +9,11 @@ from typing import Any
 from aiohttp import web
 from msgspec.structs import replace
 
-from common import http
-from common.letters import display_hostname
+from common.api import http
 from common.model import Node, Service, Task, TaskState, WebCertificate, WebRoute
-from common.webaddresses import all_routes, covers_hostname, needs_acme_certificate
-from manager.api import web_facts
+from common.web.idn import display_hostname
+from common.web.service_routes import all_routes, covers_hostname, needs_acme_certificate
+from manager.api import web_details
 from manager.api.context import Endpoints
 from manager.state.health import assess_health
 from manager.state.lookup import node_name, redact_if_hidden
@@ -52,10 +52,10 @@ class WebRoutesApi(Endpoints):
         view = self._context.store.view()
         known = view.all(WebCertificate) if needs_acme_certificate(address) else ()
         certificate = next((one for one in known if covers_hostname(one.spec.names, address.host)), None)
-        found = web_facts.route_certificate(view, address, certificate, self._context.vault.unseal_secret)
+        found = web_details.route_certificate(view, address, certificate, self._context.vault.unseal_secret)
         troubles = [
             *_route_errors(view, service, address, certificate),
-            *web_facts.custom_certificate_errors(view, address, found),
+            *web_details.custom_certificate_errors(view, address, found),
         ]
         names = self._context.names.problems_for(address)
         nodes = {
@@ -63,7 +63,7 @@ class WebRoutesApi(Endpoints):
             for node in view.all(Node)
             if node.description.web and node.status.state != "down"
         }
-        away = {f"node {name}: {trouble}": web_facts.PORT_CONFLICT_HINT for name, trouble in nodes.items()}
+        away = {f"node {name}: {trouble}": web_details.PORT_CONFLICT_HINT for name, trouble in nodes.items()}
         return {
             "Address": address.host_path,
             "URL": address.url,
@@ -71,8 +71,8 @@ class WebRoutesApi(Endpoints):
             "Service": service.spec.name,
             "ServiceID": service.id,
             "Port": address.port or _exposed_port(view, service),
-            "Settings": web_facts.route_settings_json(view, address),
-            "Certificate": web_facts.certificate_json(found, certificate) if found else None,
+            "Settings": web_details.route_settings_json(view, address),
+            "Certificate": web_details.certificate_json(found, certificate) if found else None,
             "Pending": needs_acme_certificate(address)
             and not (certificate and (certificate.chain or certificate.trouble)),
             "Until": datetime.fromtimestamp(found.not_after, UTC) if found else None,

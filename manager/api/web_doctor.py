@@ -9,14 +9,14 @@ from email.utils import parsedate_to_datetime
 
 import aiohttp
 
-from common import trust
-from common.checkup import WARNING, Finding, clock_skew_findings
 from common.model import Cluster, Node, WebConfig
-from common.reasons import describe_request_error
-from common.webaddresses import acme_hostnames, explicit_routes, is_private_hostname
-from manager.api.web_names import HostnameChecker
-from manager.api.web_proxies import HTTP_PORT, HTTPS_PORT, ProxyProber
-from manager.dispatcher.web import services_with_routes
+from common.net import tls_trust
+from common.net.error_messages import describe_request_error
+from common.protocol.checkup import WARNING, Finding, clock_skew_findings
+from common.web.service_routes import acme_hostnames, explicit_routes, is_private_hostname
+from manager.api.web_dns import HostnameChecker
+from manager.api.web_probe import HTTP_PORT, HTTPS_PORT, ProxyProber
+from manager.dispatcher.proxy_config import services_with_routes
 from manager.state.lookup import node_name, summarize_names
 from manager.store.base import View
 
@@ -63,7 +63,7 @@ async def _check_proxy_ports(node: Node, proxies: ProxyProber) -> list[Finding]:
 
 async def check_acme_ca(config: WebConfig) -> list[Finding]:
     """Check that this manager can reach the ACME CA and that their clocks agree."""
-    tls = trust.create_client_context()
+    tls = tls_trust.create_client_context()
     if config.roots:
         tls.load_verify_locations(cadata=config.roots)
     limit, began = aiohttp.ClientTimeout(total=CA_REQUEST_TIMEOUT), time.time()

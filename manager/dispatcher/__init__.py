@@ -4,10 +4,6 @@ Each worker holds one WebSocket session with one manager. The manager sends assi
 statuses and, on request, logs. Every manager serves its sessions from its own view and writes through the store, but only the
 leader marks nodes as down.
 
-A store change marks objects as dirty for the affected nodes (manager/dispatcher/directory.py). After a debounce, each session
+A store change marks objects as dirty for the affected nodes (manager/dispatcher/subscriptions.py). After a debounce, each session
 sends the difference from what it sent before (manager/dispatcher/node_assignments.py).
 """
-
-from manager.dispatcher.dispatcher import Dispatcher
-
-__all__ = ["Dispatcher"]

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from common.within import wait_event
+from common.aio.timeouts import wait_event
 
 MIN_ROUND_INTERVAL, MAX_ROUND_INTERVAL = 0.02, 5.0  # seconds between rounds
 TARGET_MESSAGE_RATE = 1000  # messages per second, above which rounds are spaced out

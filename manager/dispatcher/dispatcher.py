@@ -12,15 +12,13 @@ import msgspec
 import structlog
 from aiohttp import WSCloseCode, WSMsgType, web
 
-from common import wire
 from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable, leaf_exceptions
 from common.identity.tls import LOCKED_ROLE, Peer
 from common.model import Node, Secret, Service, Task
-from manager.ca.guard import PEER_KEY
-from manager.dispatcher import peer_endpoints
-from manager.dispatcher.bounds import check_description_size
+from common.protocol import wire
+from manager.auth.ca.authorizer import PEER_KEY
+from manager.dispatcher import manager_routes
 from manager.dispatcher.debounce import AssignmentDebouncer
-from manager.dispatcher.directory import SubscriptionIndex
 from manager.dispatcher.draining import DrainBarrier, EndpointAcks
 from manager.dispatcher.liveness import (
     CHECKS_PER_GRACE_PERIOD,
@@ -34,16 +32,18 @@ from manager.dispatcher.membership import (
     affects_all_members,
     affects_own_membership,
 )
-from manager.dispatcher.questions import node_unreachable_error
+from manager.dispatcher.p2p.tracker import BlobTracker
 from manager.dispatcher.readiness import ManagerReadiness
+from manager.dispatcher.remote.managers import LeaderHeartbeatAck, LoadRequests, NoManagers, RemoteManagers
+from manager.dispatcher.rpc import node_unreachable_error
 from manager.dispatcher.session import SessionContext, WorkerSession
+from manager.dispatcher.size_limits import check_description_size
 from manager.dispatcher.status import StatusWriter
+from manager.dispatcher.subscriptions import SubscriptionIndex
+from manager.dispatcher.usage.points import UsagePoint, resample_points
+from manager.dispatcher.usage.recorder import UsageRecorder
 from manager.dispatcher.volume_states import VolumeStateWriter
-from manager.remote.managers import LeaderHeartbeatAck, LoadRequests, NoManagers, RemoteManagers
-from manager.sharing.sharing import BlobTracker
 from manager.store.base import ObjectChange, Store
-from manager.usage.points import UsagePoint, resample_points
-from manager.usage.recorder import UsageRecorder
 
 SESSION_PATH = "/shoal/v1/session"
 HELLO_TIMEOUT = 10.0  # seconds
@@ -101,7 +101,7 @@ class Dispatcher:
         )
 
     def routes(self) -> list[web.RouteDef]:
-        return [web.get(SESSION_PATH, self._serve), *peer_endpoints.routes(self), *self.sharing.routes()]
+        return [web.get(SESSION_PATH, self._serve), *manager_routes.routes(self), *self.sharing.routes()]
 
     @property
     def sessions(self) -> frozenset[str]:

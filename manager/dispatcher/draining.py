@@ -14,9 +14,9 @@ from contextlib import suppress
 
 import structlog
 
+from common.aio.change_signal import ChangeSignal
+from common.aio.singleflight import Singleflight
 from common.model import Node
-from common.moves import ChangeSignal
-from common.singleflight import Singleflight
 from manager.store.base import Store
 
 RECONNECT_POLL_INTERVAL = 0.1  # seconds between checks for nodes that have no session

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import Network, Node, Service, Task, TaskState
-from common.webaddresses import all_routes
-from common.wire import Backend, ServiceEndpoint
+from common.protocol.wire import Backend, ServiceEndpoint
+from common.web.service_routes import all_routes
 from manager.state.scale import wakes_on_request
 from manager.state.slots import is_on_lost_node
 from manager.store.base import View

@@ -18,11 +18,11 @@ import structlog
 
 from common.errors import NoSpace, Unavailable, VersionConflict
 from common.model import SECOND, Cluster, Node, NodeDescription, NodeStatus
-from common.wire import Hello
-from manager.dispatcher.certainty import HeartbeatAcks
+from common.protocol.wire import Hello
 from manager.dispatcher.group_commit import NodeUpdateBatcher
+from manager.dispatcher.heartbeat_acks import HeartbeatAcks
 from manager.dispatcher.readiness import ManagerReadiness
-from manager.remote.managers import LeaderHeartbeatAck, RemoteManagers
+from manager.dispatcher.remote.managers import LeaderHeartbeatAck, RemoteManagers
 from manager.store.base import Put, Store, View
 
 replace = msgspec.structs.replace

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import timedelta
 
-from common import grants, wire
+from common.auth import grants
 from common.model import Cluster, Node, Task
-from manager.ca import removal
-from manager.ca.rotation import desired_key_digest, must_renew
+from common.protocol import wire
+from manager.auth.ca import removal
+from manager.auth.ca.rotation import desired_key_digest, must_renew
 from manager.state.lookup import manager_addresses
 from manager.store.base import ObjectChange, Store, View
 

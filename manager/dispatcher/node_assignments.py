@@ -29,9 +29,9 @@ from common.model import (
     VolumeHome,
     WebCertificate,
 )
-from common.wire import Assignments, BlobAssignment, Peer, assignments_digest
-from manager.dispatcher import accounts, endpoints, homes, peers, targets, web
-from manager.dispatcher.directory import SubscriptionIndex
+from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_digest
+from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
+from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.state.specs import resolve_task
 from manager.store.base import View
 from manager.store.indices import referenced_config_ids, referenced_secret_ids
@@ -100,9 +100,9 @@ class NodeAssignments:
             self._dirty["volumes"][volume.id] = None
         for home in view.all(VolumeHome):
             self._dirty["homes"][home.id] = None
-        for id in (*(known.id for known in view.all(WebCertificate)), *web.certificate_secret_ids(view)):
+        for id in (*(known.id for known in view.all(WebCertificate)), *proxy_config.certificate_secret_ids(view)):
             self._dirty["certificates"][id] = None
-        self._dirty["web"][web.SETTINGS_ID] = None
+        self._dirty["web"][proxy_config.SETTINGS_ID] = None
         self._dirty["targets"].update(dict.fromkeys(target.spec.name for target in view.all(BackupTarget)))
         changed, _ = self.take_changes(view)
         return changed
@@ -119,7 +119,10 @@ class NodeAssignments:
 
     def has_current_placements(self, view: View) -> bool:
         """Return whether the volume placements sent to the node match `view`."""
-        return all(homes.placement_for_node(view, id, self.node_id) == home for id, home in self._sent["homes"].items())
+        return all(
+            volume_placements.placement_for_node(view, id, self.node_id) == home
+            for id, home in self._sent["homes"].items()
+        )
 
     def digest(self) -> str:
         """Return the digest of all assignments sent so far."""
@@ -137,7 +140,7 @@ class NodeAssignments:
             self._update_ref_counts(id, wanted)
             self._mark_draining_endpoints(id, wanted)
         elif kind == "homes":
-            self._dirty["targets"].update(dict.fromkeys(targets.target_names(self._sent[kind].get(id), wanted)))
+            self._dirty["targets"].update(dict.fromkeys(backup_targets.target_names(self._sent[kind].get(id), wanted)))
         known = _without_status(wanted) if isinstance(wanted, Task) else wanted
         if known == self._sent[kind].get(id):
             return
@@ -161,9 +164,9 @@ class NodeAssignments:
                 secret = view.get(Secret, id) if self._ref_counts[kind, id] else None
                 return self._subscriptions.reveal(secret) if secret else None
             case "homes":
-                return homes.placement_for_node(view, id, self.node_id)
+                return volume_placements.placement_for_node(view, id, self.node_id)
             case "targets":
-                return targets.target_for_node(
+                return backup_targets.target_for_node(
                     view, id, self._sent["homes"].values(), self.node_id, self._subscriptions.unseal
                 )
             case "configs":
@@ -172,11 +175,15 @@ class NodeAssignments:
                 return self._desired_peer(view, id)
             case "accounts":
                 service = view.get(Service, id) if self._ref_counts[kind, id] else None
-                return accounts.credentials_for_service(view, service, self._subscriptions.unseal) if service else None
+                return (
+                    registry_auth.credentials_for_service(view, service, self._subscriptions.unseal)
+                    if service
+                    else None
+                )
             case "volumes":
                 return view.get(Volume, id)
             case "certificates":
-                return web.load_certificate(view, id, self._subscriptions.reveal, self._subscriptions.unseal)
+                return proxy_config.load_certificate(view, id, self._subscriptions.reveal, self._subscriptions.unseal)
             case "web":
                 return self._subscriptions.proxy_settings(view)
             case "holds":
@@ -213,7 +220,7 @@ class NodeAssignments:
         )
         if service is not None:
             own = {"confined": service.spec.confined, "fresh": service.spec.schedule is not None}
-            resolved = replace(resolved, has_account=accounts.has_credentials(view, service), **own)
+            resolved = replace(resolved, has_account=registry_auth.has_credentials(view, service), **own)
         told = self._sent["tasks"].get(id)
         if resolved.spec is None and told is not None:
             # The service was deleted, so keep the spec that was last sent.

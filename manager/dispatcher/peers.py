@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from common.model import AttachedContainer, Cluster, Network, Node, Task, TaskState, WireGuard
-from common.wire import Peer
+from common.protocol.wire import Peer
 from manager.store.base import View
 
 _CONTAINER_SEPARATOR = "@"  # between the node ID and the container ID

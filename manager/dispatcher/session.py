@@ -15,31 +15,31 @@ import structlog
 from aiohttp import WSCloseCode, WSMsgType, web
 from msgspec.structs import replace
 
-from common import wire
+from common.aio.timeouts import wait_event
 from common.errors import InvalidArgument, NoSpace, Unavailable
 from common.model import Node, NodeDescription
-from common.model.beyond import SUPPORTED_FEATURES
-from common.within import wait_event
-from manager.dispatcher.bounds import check_description_size
-from manager.dispatcher.certainty import SessionHeartbeat
+from common.model.feature_gates import SUPPORTED_FEATURES
+from common.protocol import wire
 from manager.dispatcher.debounce import AssignmentDebouncer
-from manager.dispatcher.directory import SubscriptionIndex
 from manager.dispatcher.draining import DrainBarrier, EndpointAcks
+from manager.dispatcher.heartbeat_acks import SessionHeartbeat
 from manager.dispatcher.liveness import HeartbeatTiming, NodeLiveness
 from manager.dispatcher.membership import MembershipUpdates
 from manager.dispatcher.node_assignments import NodeAssignments
-from manager.dispatcher.questions import (
+from manager.dispatcher.p2p.tracker import BlobTracker
+from manager.dispatcher.rpc import (
     LOAD_QUERY_TIMEOUT,
     NETWORK_CHECK_TIMEOUT,
     LogControlMessage,
     LogStreams,
     WorkerRpc,
 )
+from manager.dispatcher.size_limits import check_description_size
 from manager.dispatcher.status import StatusWriter
+from manager.dispatcher.subscriptions import SubscriptionIndex
+from manager.dispatcher.usage.recorder import UsageRecorder
 from manager.dispatcher.volume_states import VolumeStateWriter
-from manager.sharing.sharing import BlobTracker
 from manager.store.base import Store
-from manager.usage.recorder import UsageRecorder
 
 RETRY_DELAY = 0.5  # seconds before a failed node registration is retried
 

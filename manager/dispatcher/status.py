@@ -10,12 +10,12 @@ from itertools import islice
 import msgspec
 import structlog
 
+from common.aio.change_signal import ChangeSignal
 from common.errors import NoSpace, Unavailable, VersionConflict
 from common.model import Task, TaskState, TaskStatus
-from common.moves import ChangeSignal
-from common.wire import TaskUpdate
-from manager.dispatcher.bounds import truncate_status
+from common.protocol.wire import TaskUpdate
 from manager.dispatcher.readiness import ManagerReadiness
+from manager.dispatcher.size_limits import truncate_status
 from manager.state.slots import FAILURE_STATES
 from manager.store.base import Put, Store, View
 

@@ -9,9 +9,9 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from common.aio.timeouts import wait_event
 from common.errors import NoSpace, Unavailable, VersionConflict
 from common.model import Node, VolumeHome, VolumeState
-from common.within import wait_event
 from manager.dispatcher.status import COMMIT_RETRY_DELAY
 from manager.state.lookup import node_name
 from manager.store.base import Put, Store, View

@@ -8,14 +8,12 @@ from common.ids import object_id
 from manager.loops.allocator import Allocator
 from manager.loops.balance import Rebalancer
 from manager.loops.base import Loop
-from manager.loops.copies import BlobGarbageCollector, BlobReplicationLoop
+from manager.loops.blob_replication import BlobGarbageCollector, BlobReplicationLoop
 from manager.loops.dependencies import DependencyLoop
 from manager.loops.enforcer import ConstraintEnforcer
 from manager.loops.globals import GlobalServiceLoop
-from manager.loops.homes import VolumePlacementLoop
 from manager.loops.jobs import JobLoop
 from manager.loops.key_rotation import KeyRotationLoop
-from manager.loops.leaving import StackGarbageCollector
 from manager.loops.orphans import OrphanLoop
 from manager.loops.reaper import TaskReaper
 from manager.loops.replicated import ReplicatedServiceLoop
@@ -24,8 +22,10 @@ from manager.loops.roles import RoleChangeLoop
 from manager.loops.root_rotation import RootRotationLoop
 from manager.loops.scheduler import Scheduler
 from manager.loops.schedules import CronLoop
+from manager.loops.stack_gc import StackGarbageCollector
 from manager.loops.updater import Updater
-from manager.scheduler.usage import NodeLoadCache
+from manager.loops.volume_failover import VolumePlacementLoop
+from manager.scheduling.scheduler.usage import NodeLoadCache
 from manager.state.slots import IdGenerator
 from manager.state.vault import Vault
 

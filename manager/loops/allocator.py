@@ -1,7 +1,7 @@
 """Allocates subnets to networks, endpoints to services and addresses to tasks (NEW → PENDING).
 
 A failed allocation is reported in the task's status and retried when a resource is freed. The algorithms are in
-manager/allocator.
+manager/scheduling/allocator.
 """
 
 from __future__ import annotations
@@ -14,16 +14,16 @@ from msgspec.structs import replace
 
 from common.errors import Conflict
 from common.model import Cluster, Network, NetworkAttachment, Node, Service, Task, TaskState
-from manager.allocator import networks as subnets
-from manager.allocator.nodes import allocate_ingress_addresses
-from manager.allocator.services import (
+from manager.loops.allocation_queue import AllocationQueue
+from manager.loops.base import Requeue
+from manager.scheduling.allocator import networks as subnets
+from manager.scheduling.allocator.nodes import allocate_ingress_addresses
+from manager.scheduling.allocator.services import (
     NetworkAllocators,
     allocate_endpoint,
     is_endpoint_allocated,
     service_overlay_networks,
 )
-from manager.loops.base import Requeue
-from manager.loops.untried import AllocationQueue
 from manager.state.specs import template_at_version, uses_ingress
 from manager.store.base import Change, ObjectChange, Put, View
 

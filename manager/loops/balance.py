@@ -1,6 +1,6 @@
 """Rebalances the cluster by moving a few tasks at a time, until the scheduler would not place any of them better.
 
-manager/scheduler/balance.py selects the tasks. Each replacement starts first, and the old task is stopped once the new one is
+manager/scheduling/scheduler/balance.py selects the tasks. Each replacement starts first, and the old task is stopped once the new one is
 healthy. Progress is derived from the tasks and `Cluster.rebalancing`, so a new leader can resume.
 """
 
@@ -13,12 +13,12 @@ from msgspec.structs import replace
 
 from common.ids import object_id
 from common.model import Cluster, Node, Service, Task, TaskState, UpdateConfig
-from common.model.beyond import REBALANCING
+from common.model.feature_gates import REBALANCING
 from manager.loops.base import Requeue, TaskCreatingLoop
-from manager.loops.pauses import pending_deadline
-from manager.scheduler.balance import plan_moves
-from manager.scheduler.filters import is_schedulable
-from manager.scheduler.usage import NodeLoad, NodeLoadCache
+from manager.loops.restart_backoff import pending_deadline
+from manager.scheduling.scheduler.balance import plan_moves
+from manager.scheduling.scheduler.filters import is_schedulable
+from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.state.slots import (
     IdGenerator,
     is_task_stopped,
@@ -29,7 +29,7 @@ from manager.state.slots import (
     timedelta_from_ns,
 )
 from manager.store.base import Change, ObjectChange, Put, View
-from manager.validation.releases import find_outdated_manager
+from manager.validation.version_skew import find_outdated_manager
 
 MAX_CONCURRENT_MOVES = 5  # tasks, cluster-wide
 POLL_INTERVAL = timedelta(seconds=1)  # while tasks are moving

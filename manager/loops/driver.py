@@ -11,8 +11,8 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 
 import structlog
 
+from common.aio.timeouts import wait_wall_clock
 from common.errors import NoSpace, TooLarge, Unavailable, VersionConflict
-from common.within import wait_wall_clock
 from manager.loops.base import Loop
 from manager.loops.workqueue import Batch, WorkQueue
 from manager.store.base import Event

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 from common.model import Node, Task
 from manager.loops.base import Requeue
-from manager.scheduler.filters import node_allows
+from manager.scheduling.scheduler.filters import node_allows
 from manager.state.slots import should_run, shut_down_task
 from manager.state.specs import task_spec
 from manager.store.base import Change, ObjectChange, View

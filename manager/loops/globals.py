@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from common.model import Node, Service, Task
 from manager.loops.base import Requeue, TaskCreatingLoop
-from manager.scheduler.filters import node_allows
+from manager.scheduling.scheduler.filters import node_allows
 from manager.state.slots import (
     accepts_tasks,
     group_by_slot,

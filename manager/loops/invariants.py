@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from common.model import Node, Service, Task, TaskState, VolumeHome
-from manager.allocator.addresses import address_to_int
-from manager.allocator.services import all_published_ports
-from manager.scheduler.usage import holds_resources, port_keys, task_reservation
+from manager.scheduling.allocator.addresses import address_to_int
+from manager.scheduling.allocator.services import all_published_ports
+from manager.scheduling.scheduler.usage import holds_resources, port_keys, task_reservation
 from manager.state.slots import group_by_slot, should_run
 from manager.state.specs import task_spec
 from manager.store.base import ObjectChange, View

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from common.model import Node, Service, Task, TaskState
 from common.model.service import JobRun
 from manager.loops.base import Requeue, TaskCreatingLoop
-from manager.scheduler.filters import node_allows
+from manager.scheduling.scheduler.filters import node_allows
 from manager.state.runs import active_runs, is_job_slot_done, list_runs
 from manager.state.slots import (
     accepts_tasks,

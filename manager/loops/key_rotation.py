@@ -30,10 +30,10 @@ from common.model import (
 )
 from common.model.node import JoinSecrets, RootCA
 from common.model.web import WEB_SECRET_CONTEXTS as WEB_SECRETS
-from manager.ca import authority, removal, tokens
-from manager.ca.rotation import desired_key_digest, managers_missing_next_key
+from manager.auth.ca import authority, removal, tokens
+from manager.auth.ca.rotation import desired_key_digest, managers_missing_next_key
 from manager.loops.base import Requeue
-from manager.state import accounts, contents
+from manager.state import pull_credentials, revision_contents
 from manager.state.vault import Vault
 from manager.store.base import Change, ObjectChange, Put, View
 
@@ -105,11 +105,11 @@ def _reencrypt_objects(view: View, vault: Vault, key: bytes) -> Iterator[Put]:
         if tokens != user.tokens:
             yield Put(replace(user, tokens=tokens))
     for stack in view.all(Stack):
-        known = vault.reseal(accounts.credentials_seal_id(stack.id), stack.accounts, key)
-        if (changed := replace(contents.reseal_stack_contents(stack, vault, key), accounts=known)) != stack:
+        known = vault.reseal(pull_credentials.credentials_seal_id(stack.id), stack.accounts, key)
+        if (changed := replace(revision_contents.reseal_stack_contents(stack, vault, key), accounts=known)) != stack:
             yield Put(changed)
     for service in view.all(Service):
-        name = accounts.credentials_seal_id(service.id)
+        name = pull_credentials.credentials_seal_id(service.id)
         account, previous = (vault.reseal(name, one, key) for one in (service.account, service.previous_account))
         if (account, previous) != (service.account, service.previous_account):
             yield Put(replace(service, account=account, previous_account=previous))

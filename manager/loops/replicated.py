@@ -9,7 +9,8 @@ from itertools import count, islice
 from common.ids import object_id
 from common.model import Service, Task, TaskState
 from manager.loops.base import Requeue
-from manager.loops.turns import has_ordered_slots, removable_slots, startable_tasks, task_came_up
+from manager.loops.ordered import has_ordered_slots, removable_slots, startable_tasks, task_came_up
+from manager.state.canary import requires_approval
 from manager.state.slots import (
     MAX_TASKS_PER_RECONCILE,
     IdGenerator,
@@ -24,7 +25,6 @@ from manager.state.slots import (
     should_run,
     stable_version,
 )
-from manager.state.trials import requires_approval
 from manager.store.base import Change, ObjectChange, Put, View
 
 Slots = dict[int, list[Task]]

@@ -1,7 +1,7 @@
 """Replaces a task that has exited, or whose node is lost or drained, with a successor in the same slot.
 
 The successor has desired state READY, so that it can prepare. It starts once its predecessors have stopped and the restart delay
-(manager/loops/pauses.py) has expired. If the predecessor failed during preparation, the successor is not even scheduled until
+(manager/loops/restart_backoff.py) has expired. If the predecessor failed during preparation, the successor is not even scheduled until
 then.
 """
 
@@ -14,9 +14,8 @@ from msgspec.structs import replace
 from common.model import Node, Service, Task, TaskState, Version
 from common.model.service import JobRun
 from manager.loops.base import Requeue, TaskCreatingLoop
-from manager.loops.pauses import is_held, next_restart_count, restart_due_at
-from manager.loops.turns import can_evict, task_came_up
-from manager.state.homes import awaits_volume_move
+from manager.loops.ordered import can_evict, task_came_up
+from manager.loops.restart_backoff import is_held, next_restart_count, restart_due_at
 from manager.state.runs import active_runs
 from manager.state.slots import (
     EXITED_STATES,
@@ -36,6 +35,7 @@ from manager.state.slots import (
     stable_version,
     waits_for_node,
 )
+from manager.state.volumes import awaits_volume_move
 from manager.store.base import Change, ObjectChange, Put, View
 from manager.store.indices import slot_key
 

@@ -1,6 +1,6 @@
 """Records the promotion and demotion of managers.
 
-After a demotion, certificates issued earlier no longer grant manager access (manager/ca/guard.py), and the grant keys, which the
+After a demotion, certificates issued earlier no longer grant manager access (manager/auth/ca/authorizer.py), and the grant keys, which the
 node knew, are rotated.
 """
 
@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from common.model import Cluster, Node
-from manager.ca import removal
+from manager.auth.ca import removal
 from manager.loops.base import Requeue
 from manager.store.base import Change, ObjectChange, Put, View
 

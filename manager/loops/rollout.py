@@ -15,8 +15,9 @@ import msgspec
 from common.model import EPOCH, Node, Service, Task, TaskState, UpdateConfig
 from common.model.service import Canary
 from common.model.task import UNHEALTHY_ERROR
-from manager.loops.pauses import MAX_CLOCK_SKEW, pending_deadline
-from manager.scheduler.filters import node_allows
+from manager.loops.restart_backoff import MAX_CLOCK_SKEW, pending_deadline
+from manager.scheduling.scheduler.filters import node_allows
+from manager.state.canary import requires_approval
 from manager.state.slots import (
     EXITED_STATES,
     group_by_slot,
@@ -28,7 +29,6 @@ from manager.state.slots import (
     timedelta_from_ns,
 )
 from manager.state.specs import is_version_outdated
-from manager.state.trials import requires_approval
 from manager.store.base import View
 
 # After this time an unschedulable task no longer counts toward the batch. If an old task is still serving, the monitor period

@@ -1,4 +1,4 @@
-"""Advances a root CA rotation as the nodes catch up. The phases are defined in manager/ca/rotation.py.
+"""Advances a root CA rotation as the nodes catch up. The phases are defined in manager/auth/ca/rotation.py.
 
 A node that is down may skip the first phase if the old root cross-signed the new one, because it can then verify the new root
 when it returns. The last phase waits until every node has renewed or been removed, because a node without a certificate from the
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from common.model import Cluster, Node
-from manager.ca.rotation import finish_rotation, must_renew, switch_issuer, trusts_all_roots
+from manager.auth.ca.rotation import finish_rotation, must_renew, switch_issuer, trusts_all_roots
 from manager.loops.base import Requeue
 from manager.store.base import Change, ObjectChange, Put, View
 

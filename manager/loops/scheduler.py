@@ -1,4 +1,4 @@
-"""Assigns tasks to nodes (PENDING → ASSIGNED). Node filtering and ranking are in manager/scheduler.
+"""Assigns tasks to nodes (PENDING → ASSIGNED). Node filtering and ranking are in manager/scheduling/scheduler.
 
 All pending tasks are scheduled in one pass, grouped by service and spec version.
 """
@@ -15,14 +15,22 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from common.model import Node, Service, Task, TaskSpec, TaskState, VolumeHome
-from common.model.beyond import VOLUME_PLACEMENTS
+from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.model.service import Reservation
 from manager.loops.base import Requeue
-from manager.scheduler.filters import FilterPipeline, VolumeLocalityFilter, is_schedulable, task_filters
-from manager.scheduler.pending import PendingTasks, RecentFailures, awaits_scheduling
-from manager.scheduler.placement import build_spread_tree, spread_labels
-from manager.scheduler.usage import NodeLoad, NodeLoadCache, claim_generic_resources, holds_resources, task_reservation
-from manager.state.homes import (
+from manager.scheduling.scheduler.filters import FilterPipeline, VolumeLocalityFilter, is_schedulable, task_filters
+from manager.scheduling.scheduler.pending import PendingTasks, RecentFailures, awaits_scheduling
+from manager.scheduling.scheduler.placement import build_spread_tree, spread_labels
+from manager.scheduling.scheduler.usage import (
+    NodeLoad,
+    NodeLoadCache,
+    claim_generic_resources,
+    holds_resources,
+    task_reservation,
+)
+from manager.state.slots import FAILURE_STATES
+from manager.state.specs import task_spec
+from manager.state.volumes import (
     assign_primary,
     explain_volume_pinning,
     has_per_slot_volumes,
@@ -31,10 +39,8 @@ from manager.state.homes import (
     pinned_volume_names,
     previous_volume_location,
 )
-from manager.state.slots import FAILURE_STATES
-from manager.state.specs import task_spec
 from manager.store.base import Change, ObjectChange, Put, View
-from manager.validation.releases import find_outdated_manager
+from manager.validation.version_skew import find_outdated_manager
 
 BATCH_SIZE = 5000  # tasks per commit
 ERROR_REFRESH_INTERVAL = timedelta(minutes=1)

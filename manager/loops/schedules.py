@@ -15,6 +15,7 @@ from common.model import Service, Task
 from common.model.service import Schedule
 from manager.loops.base import Requeue
 from manager.loops.reaper import history_limit
+from manager.state.cron import last_scheduled_time, next_scheduled_time
 from manager.state.runs import (
     RUNNING,
     evaluate_run,
@@ -27,7 +28,6 @@ from manager.state.runs import (
     stop_active_runs,
 )
 from manager.state.slots import lifecycle_changed, timedelta_from_ns
-from manager.state.timetable import last_scheduled_time, next_scheduled_time
 from manager.store.base import Change, ObjectChange, Put, View
 
 MAX_CLOCK_STEP_BACK = timedelta(hours=3)  # as in cron, a smaller clock step back does not repeat runs

@@ -11,14 +11,20 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from common.givenup import format_update_failure
 from common.model import Service, Task, UpdateConfig, UpdateStatus
+from common.text.update_failure import format_update_failure
 from manager.loops.base import Requeue, TaskCreatingLoop
-from manager.loops.pauses import pending_deadline
+from manager.loops.canary import advance_canary
+from manager.loops.ordered import replaceable_slots
+from manager.loops.restart_backoff import pending_deadline
 from manager.loops.rollout import MAX_START_FIRST_ATTEMPTS, Rollout, SlotProgress
-from manager.loops.trying import advance_canary
-from manager.loops.turns import replaceable_slots
-from manager.state.homes import single_writer_volume
+from manager.state.canary import (
+    IN_PROGRESS_MESSAGE,
+    awaits_approval,
+    clear_approval_request,
+    is_update_paused,
+    rollback_target,
+)
 from manager.state.slots import (
     MAX_TASKS_PER_RECONCILE,
     awaits_dependencies,
@@ -31,13 +37,7 @@ from manager.state.slots import (
     timedelta_from_ns,
 )
 from manager.state.specs import apply_service_spec
-from manager.state.trials import (
-    IN_PROGRESS_MESSAGE,
-    awaits_approval,
-    clear_approval_request,
-    is_update_paused,
-    rollback_target,
-)
+from manager.state.volumes import single_writer_volume
 from manager.store.base import Change, ObjectChange, Put, View
 
 ACTIVE_STATES = ("updating", "rollback_started")

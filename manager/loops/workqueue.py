@@ -13,7 +13,7 @@ from itertools import islice
 import msgspec
 
 from manager.loops.base import Loop, Requeue
-from manager.loops.pauses import MAX_CLOCK_SKEW
+from manager.loops.restart_backoff import MAX_CLOCK_SKEW
 from manager.store.base import Change, Event, View
 
 MAX_BATCH_KEYS = 256

@@ -6,14 +6,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from common.compose.faults import ComposeError
+from common.api.parse import parse_object
+from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
 from common.model import Network, NetworkSpec
-from common.parse import parse_object
-from manager.allocator.networks import VNI_OPTION
-from manager.stacks.fields import diff_structs
-from manager.stacks.part import ObjectPlan
+from manager.scheduling.allocator.networks import VNI_OPTION
+from manager.stacks.object_plan import ObjectPlan
 from manager.stacks.plan import PlanStep
+from manager.stacks.spec_diff import diff_structs
 from manager.store.base import Put, View
 from manager.validation.confinement import check_stack_prefix
 from manager.validation.network import check_network

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
 from common.errors import InvalidArgument
 from common.model.base import Spec
-from manager.stacks.fields import FieldChange
+from manager.stacks.spec_diff import FieldChange
 
 
 class PlanStep(Spec, frozen=True, kw_only=True):

@@ -6,11 +6,11 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from common.compose.faults import ComposeError
+from common.compose.errors import ComposeError
 from common.model import Node, Service
-from manager.stacks.deploying import PlannedDeploy
 from manager.stacks.plan import DeployRejected
-from manager.state.ports import describe_port_conflict, find_port_conflicts, has_single_live_node
+from manager.stacks.planner import PlannedDeploy
+from manager.state.port_conflicts import describe_port_conflict, find_port_conflicts, has_single_live_node
 from manager.store.base import Put, View
 
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from common.errors import Conflict, NotFound
 from common.model import Deployment, PinnedImage, Revision, Service, Stack
 from common.model.stack import MAX_REVISIONS, MAX_REVISIONS_SIZE
-from manager.state.contents import content_hmac, content_seal_id
+from manager.state.revision_contents import content_hmac, content_seal_id
 from manager.state.vault import Vault
 from manager.store.base import View
 

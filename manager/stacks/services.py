@@ -6,31 +6,32 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from common import caller
-from common.compose.faults import ComposeError
+from common.auth import caller
+from common.compose.errors import ComposeError
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL, VOLUMES_RENEWED_LABEL
 from common.errors import InvalidArgument
-from common.givenup import summarize_update_failure
 from common.ids import options_fingerprint
 from common.model import Config, Node, PinnedImage, Secret, Service, ServiceSpec, Task
 from common.model.service import ContainerSpec, Placement
-from common.reference import parse_reference
-from manager.scheduler.filters import ExternalVolumeFilter, external_volumes, node_allows
-from manager.scheduler.usage import NodeLoad
-from manager.stacks.again import finished_tasks, rerun_tasks, start_service
-from manager.stacks.fields import FieldChange, diff_service_specs
-from manager.stacks.part import ObjectPlan
+from common.text.image_reference import parse_reference
+from common.text.update_failure import summarize_update_failure
+from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_allows
+from manager.scheduling.scheduler.usage import NodeLoad
+from manager.stacks.object_plan import ObjectPlan
 from manager.stacks.plan import PlanStep
-from manager.stacks.shown import (
+from manager.stacks.plan_format import (
     collapse_volume_fields,
     describe_changed_service,
     describe_new_service,
     describe_registry_credentials,
 )
+from manager.stacks.rerun import finished_tasks, rerun_tasks, start_service
+from manager.stacks.spec_diff import FieldChange, diff_service_specs
 from manager.stacks.volumes import volume_driver_options
-from manager.state import accounts
+from manager.state import pull_credentials
+from manager.state.canary import awaits_approval, is_update_paused
 from manager.state.lookup import node_name
-from manager.state.seen import caller_owns_name, view_for_caller
+from manager.state.scoped_view import caller_owns_name, view_for_caller
 from manager.state.slots import IdGenerator, is_job, should_run
 from manager.state.specs import (
     host_ports,
@@ -39,10 +40,9 @@ from manager.state.specs import (
     normalize_service_spec,
     without_placement,
 )
-from manager.state.trials import awaits_approval, is_update_paused
 from manager.state.vault import Vault
 from manager.store.base import Put, View
-from manager.validation.accepted import admit_new_service, admit_service_update
+from manager.validation.admission import admit_new_service, admit_service_update
 from manager.validation.references import referenced_ids
 
 
@@ -81,11 +81,11 @@ def plan_service(
     except InvalidArgument as error:
         raise ComposeError(f"services.{wish.key}.image", error.message) from None
     step = PlanStep(kind="service", name=spec.name, key=f"services.{wish.key}", action="keep")
-    header = accounts.normalize_auth_header(wish.account, spec)
+    header = pull_credentials.normalize_auth_header(wish.account, spec)
     if known is None:
         id = ids()
         service = replace(
-            admit_new_service(view, id, spec), account=accounts.seal_service_credentials(vault, id, header)
+            admit_new_service(view, id, spec), account=pull_credentials.seal_service_credentials(vault, id, header)
         )
         fields = diff_service_specs(view, ServiceSpec(), service.spec)
         shown = [*describe_new_service(service.spec, fields), *describe_registry_credentials(view, None, service)]
@@ -98,7 +98,7 @@ def plan_service(
     renewed = {name: version for name, version in known.spec.labels.items() if name == VOLUMES_RENEWED_LABEL}
     spec = replace(spec, labels=spec.labels | renewed, task_template=replace(spec.task_template, force_update=forced))
     changed = admit_service_update(view, known, spec)
-    account, before = accounts.credentials_after_update(vault, known, header)
+    account, before = pull_credentials.credentials_after_update(vault, known, header)
     stuck = is_update_paused(known) and not awaits_approval(known)
     stopped = [FieldChange(name="state", old="stopped", new="running")] if known.stopped else []
     if is_same_service_spec(_without_markers(known.spec), _without_markers(changed.spec)) and not stuck:

@@ -8,7 +8,7 @@ from common.compose.names import STACK_LABEL
 from common.model import Service, ServiceSpec
 from common.model.service import TaskSpec
 from manager.stacks.plan import PlanStep
-from manager.stacks.prepared import PreparedDeployment
+from manager.stacks.translate import PreparedDeployment
 from manager.store.base import View
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from common import caller
+from common.auth import caller
 from common.model import (
     BackupTarget,
     Cluster,
@@ -27,9 +27,9 @@ from common.model import (
     VolumeHome,
 )
 from manager.state.lookup import node_name
+from manager.store.audit_trail import AuditEntry
 from manager.store.base import Change, Delete, StoredObject, View
 from manager.store.indices import object_name, referenced_secret_ids
-from manager.store.trail import AuditEntry
 
 MAX_OBJECTS = 50  # per record
 MAX_FIELDS = 20  # per object
@@ -77,7 +77,7 @@ class AuditedObject(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class AuditRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Describes one request. `user` and `address` come from common/caller.py, and `more` counts the objects that were omitted.
+    """Describes one request. `user` and `address` come from common/auth/caller.py, and `more` counts the objects that were omitted.
 
     `node` is the ID of the manager that served the request. `host` is its name, in case the node is removed later. Older releases
     ignore trailing fields.

@@ -1,6 +1,6 @@
 """Creates the initial state of a standalone cluster, on first start and after leaving a swarm. It needs no configuration.
 
-The CA and the join tokens are created later, by `swarm init` (manager/ca/authority.py).
+The CA and the join tokens are created later, by `swarm init` (manager/auth/ca/authority.py).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from common.errors import Conflict
 from common.ids import object_id
 from common.model import Cluster, Network, NetworkSpec, Node, NodeDescription, NodeSpec, NodeStatus
 from common.model.node import ManagerStatus
-from common.nearby import connected_subnets
+from common.net.local_addresses import connected_subnets
 from manager.store.base import Change, Put, View
 
 PREDEFINED_LABELS = {"com.docker.swarm.predefined": "true"}

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from common.model import Service, ServiceSpec, Task
 from common.model.service import Dependency
-from common.ways import shortest_path
+from common.specs.graph import shortest_path
+from manager.state.canary import awaits_approval, is_canary_holding
 from manager.state.runs import awaits_first_run
 from manager.state.slots import awaits_dependencies, desired_replicas
-from manager.state.tally import count_service_tasks, final_tasks
-from manager.state.trials import awaits_approval, is_canary_holding
+from manager.state.task_counts import count_service_tasks, final_tasks
 from manager.store.base import View
 from manager.store.indices import qualify_service_name
 

@@ -6,10 +6,11 @@ from datetime import timedelta
 
 import msgspec
 
-from common.givenup import summarize_update_failure as reason_of
 from common.model import EPOCH, Service, Task, TaskState
 from common.model.service import Dependency
 from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR
+from common.text.update_failure import summarize_update_failure as reason_of
+from manager.state.canary import awaits_approval, is_canary_holding, is_update_paused
 from manager.state.dependencies import (
     find_dependency_cycle,
     first_unmet_dependency,
@@ -17,8 +18,8 @@ from manager.state.dependencies import (
     is_rollout_settled,
     resolve_dependency,
 )
-from manager.state.members import describe_peer_wait, find_disruption_blocker, is_stuck
-from manager.state.ports import check_port_reachability
+from manager.state.disruption import describe_peer_wait, find_disruption_blocker, is_stuck
+from manager.state.port_conflicts import check_port_reachability
 from manager.state.runs import active_runs, last_run_error
 from manager.state.slots import (
     FAILURE_STATES,
@@ -28,8 +29,7 @@ from manager.state.slots import (
     should_run,
     total_completions,
 )
-from manager.state.tally import TaskCounts, count_service_tasks, final_tasks, tasks_in_phase
-from manager.state.trials import awaits_approval, is_canary_holding, is_update_paused
+from manager.state.task_counts import TaskCounts, count_service_tasks, final_tasks, tasks_in_phase
 from manager.store.base import View
 from manager.store.indices import slot_key
 

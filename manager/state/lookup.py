@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from common import caller
+from common.auth import caller
 from common.errors import InvalidArgument, NotFound
 from common.model import Node, Service, Task
-from manager.state.seen import view_for_caller
+from manager.state.scoped_view import view_for_caller
 from manager.store.base import T, View
 
 _MAX_LISTED_NAMES = 5

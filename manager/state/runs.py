@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from common.model import Service, Task, TaskState, Version
 from common.model.service import FORBID, REPLACE_RUN, JobRun, JobStatus
+from manager.state.cron import next_scheduled_time
 from manager.state.slots import (
     current_iteration,
     group_by_slot,
@@ -21,7 +22,6 @@ from manager.state.slots import (
     should_run,
     total_completions,
 )
-from manager.state.timetable import next_scheduled_time
 from manager.store.base import View
 
 RUNNING, COMPLETE, FAILED, STOPPED, SKIPPED = "running", "complete", "failed", "stopped", "skipped"

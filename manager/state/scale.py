@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from common.model import Autoscale, ServiceMode, ServiceSpec, TaskSpec
 from common.model.service import Limit, Replicated, Reservation, ResourceRequirements
-from common.webaddresses import all_routes
+from common.web.service_routes import all_routes
 from manager.state.slots import desired_replicas
 
 NANO_CPUS_PER_CORE = 10**9

@@ -31,8 +31,8 @@ from common.model.service import (
     TaskRestartPolicy,
 )
 from common.model.shared import EMPTY_LABEL, EXTERNAL_LABEL, BindOptions, HealthConfig, Mount, VolumeOptions
-from common.volumelabels import PLACEMENT_LABELS
-from common.webaddresses import all_routes
+from common.specs.volume_labels import PLACEMENT_LABELS
+from common.web.service_routes import all_routes
 from manager.state.scale import preserve_autoscaled_replicas
 from manager.store.base import View
 

@@ -7,7 +7,7 @@ import re
 from fnmatch import fnmatchcase
 
 from common.model import Service
-from common.volumelabels import SLOT_TEMPLATE
+from common.specs.volume_labels import SLOT_TEMPLATE
 from manager.store.base import View
 from manager.store.indices import TEMPLATE_KEY
 

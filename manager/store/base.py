@@ -33,7 +33,7 @@ from common.model import (
     VolumeHome,
     WebCertificate,
 )
-from manager.store.trail import AuditEntry
+from manager.store.audit_trail import AuditEntry
 
 RegistryObject = RegistryTag | RegistryManifest | RegistryBlob | RegistryContent
 ExtensionObject = Stack | User | Receiver | WebCertificate | VolumeHome | BackupTarget | RegistryAccount

@@ -11,13 +11,13 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
-from common.backup import SnapshotOutline
 from common.errors import ShoalError
+from common.protocol.cluster_backup import SnapshotOutline
+from manager.store.audit_trail import AuditEntry
 from manager.store.base import KINDS, Change, Put, StoredObject
-from manager.store.foreign import UnknownFields
 from manager.store.move import StoreMove
-from manager.store.trail import AuditEntry
 from manager.store.transaction import Edit, Transaction
+from manager.store.unknown_fields import UnknownFields
 
 T = TypeVar("T")
 _KINDS: dict[str, type] = {kind.__name__: kind for kind in KINDS}

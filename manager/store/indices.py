@@ -30,7 +30,7 @@ from common.model import (
     VolumeHome,
 )
 from common.model.registry import repository_object_id
-from common.webaddresses import explicit_routes, route_file_ids
+from common.web.service_routes import explicit_routes, route_file_ids
 
 KeyExtractor = Callable[[Any], Iterable[str]]
 

@@ -1,7 +1,7 @@
 """Defines the entry that migrates the cluster state to another log.
 
 That entry is the last one to take effect in the old log. Every replica that applies it has the same state, which becomes the new
-log's first snapshot. manager/migration/ switches the manager over.
+log's first snapshot. manager/recovery/migration/ switches the manager over.
 """
 
 from __future__ import annotations

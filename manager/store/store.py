@@ -13,6 +13,7 @@ from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 
 from common.errors import VersionConflict
+from manager.store.audit_trail import AuditEntry, AuditTrail
 from manager.store.base import Change, Event, ObjectChange, StoredObject
 from manager.store.codec import (
     decode_snapshot,
@@ -21,12 +22,11 @@ from manager.store.codec import (
     encode_snapshot,
     encode_transaction,
 )
-from manager.store.foreign import UnknownFields
 from manager.store.log import Log
 from manager.store.move import LogRetired, StoreMove, StoreMoved
 from manager.store.tables import Tables
-from manager.store.trail import AuditEntry, AuditTrail
 from manager.store.transaction import apply_transaction
+from manager.store.unknown_fields import UnknownFields
 from manager.store.view import LiveView
 from manager.store.watch import Watch, Watchers
 

@@ -7,8 +7,8 @@ from urllib.parse import urlsplit
 from common.errors import Conflict, InvalidArgument
 from common.model import Autoscale, Service, ServiceSpec
 from common.model.web import TLS_PASSTHROUGH
-from common.notation.samples import parse_selector
-from common.webaddresses import explicit_routes
+from common.notation.prometheus import parse_selector
+from common.web.service_routes import explicit_routes
 from manager.state.scale import is_per_task_metric, utilization_baseline
 from manager.state.slots import desired_replicas
 

@@ -13,11 +13,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from common import caller
-from common.caller import DEPLOY, Caller
-from common.capabilities import DEFAULT_CAPABILITIES
+from common.auth import caller
+from common.auth.caller import DEPLOY, Caller
 from common.compose.names import STACK_LABEL
 from common.errors import Forbidden, InvalidArgument
+from common.host.capabilities import DEFAULT_CAPABILITIES
 from common.model import (
     Autoscale,
     Config,
@@ -35,11 +35,11 @@ from common.model import (
 )
 from common.model.service import NetworkAttachmentConfig, Privileges
 from common.model.shared import Driver, Mount
-from common.reference import parse_reference
-from common.webaddresses import PRIVATE_TLDS, explicit_routes
-from manager.allocator.networks import VNI_OPTION
+from common.text.image_reference import parse_reference
+from common.web.service_routes import PRIVATE_TLDS, explicit_routes
+from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.state.runs import list_runs
-from manager.state.seen import SHARED_LABEL, StackOwnership, caller_owns_name, is_shared, view_for_caller
+from manager.state.scoped_view import SHARED_LABEL, StackOwnership, caller_owns_name, is_shared, view_for_caller
 from manager.state.slots import current_iteration
 from manager.store.base import Change, Put, StoredObject, View
 from manager.store.indices import object_name, referenced_config_ids, referenced_secret_ids

@@ -5,16 +5,16 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-from common import given
-from common.container_checks import check_isolation, check_single_line
+from common.api import input_limits
 from common.errors import InvalidArgument, Unsupported
-from common.homes import is_placeable
 from common.model import ContainerSpec
 from common.model.service import CONTINUE, REPLACE, DNSConfig, FileTarget, Privileges
 from common.model.shared import HealthConfig, Mount
 from common.notation.signals import parse_catchable_signal
-from common.reference import parse_reference
-from common.volumelabels import parse_placement_spec, placement_labels
+from common.specs.container_checks import check_isolation, check_single_line
+from common.specs.volume_labels import parse_placement_spec, placement_labels
+from common.specs.volume_placement import is_placeable
+from common.text.image_reference import parse_reference
 from manager.validation.names import check_labels
 
 MILLISECOND = 1_000_000
@@ -25,7 +25,7 @@ _LINK_PATTERN = re.compile(r"[^\s:/]+(:[^\s:/]+)?")
 
 def check_container(spec: ContainerSpec) -> None:
     _check_image(spec.image)
-    given.check_container_input(spec.env, spec.labels, spec.mounts)
+    input_limits.check_container_input(spec.env, spec.labels, spec.mounts)
     check_labels(spec.labels)
     _check_privileges(spec.privileges or Privileges())
     _check_dns_and_hosts(spec)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from common import given
+from common.api import input_limits
 from common.errors import InvalidArgument
 
 _DNS_LABEL_PATTERN = re.compile(r"[a-zA-Z0-9]+(?:[a-zA-Z0-9-_]*[a-zA-Z0-9])?")
@@ -32,4 +32,4 @@ def check_file_name(kind: str, name: str) -> None:
 def check_labels(labels: dict[str, str]) -> None:
     if "" in labels:
         raise InvalidArgument("invalid labels: a label needs a name")
-    given.check_user_labels(labels)
+    input_limits.check_user_labels(labels)

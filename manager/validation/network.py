@@ -9,9 +9,9 @@ from common.errors import Conflict, Forbidden, InvalidArgument, Unsupported
 from common.ids import check_name
 from common.model import IPAMPool, Network, NetworkSpec
 from common.model.network import ENCRYPTED
-from common.mtu import MTU_OPTION, MTU_OPTION_ALIAS, configured_mtu
-from manager.allocator.networks import VNI_OPTION, subnets_with_networks
-from manager.allocator.services import all_published_ports
+from common.net.mtu import MTU_OPTION, MTU_OPTION_ALIAS, configured_mtu
+from manager.scheduling.allocator.networks import VNI_OPTION, subnets_with_networks
+from manager.scheduling.allocator.services import all_published_ports
 from manager.state.lookup import redact_if_hidden
 from manager.store.base import View
 from manager.validation.names import check_labels

@@ -24,7 +24,7 @@ from common.model import (
 )
 from common.model.service import NetworkAttachmentConfig
 from common.notation.macs import ip_from_mac, mac_conflict_message, parse_mac
-from common.webaddresses import normalize_routes, route_file_ids
+from common.web.service_routes import normalize_routes, route_file_ids
 from manager.state.lookup import find_object, node_name, redact_if_hidden
 from manager.state.slots import desired_replicas, total_completions
 from manager.store.base import View

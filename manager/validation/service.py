@@ -8,8 +8,8 @@ from ipaddress import ip_address
 from common.errors import InvalidArgument, Unsupported
 from common.model import EndpointSpec, PortConfig, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig
 from common.model.service import OVERLAPS, Limit, Placement, Reservation, ResourceRequirements, TaskRestartPolicy
-from manager.scheduler.constraints import parse_constraint
-from manager.state import timetable
+from manager.scheduling.scheduler.constraints import parse_constraint
+from manager.state import cron
 from manager.store.indices import claimed_ports
 from manager.validation.autoscale import check_autoscale
 from manager.validation.container import check_container
@@ -97,7 +97,7 @@ def _check_schedule(spec: ServiceSpec) -> None:
         raise InvalidArgument(f"invalid overlap {schedule.overlap!r}: use {', '.join(OVERLAPS)}")
     if schedule.start_deadline < 0:
         raise InvalidArgument("the start deadline of a schedule cannot be negative")
-    timetable.validate_cron_schedule(schedule)
+    cron.validate_cron_schedule(schedule)
 
 
 def is_same_mode(old: ServiceMode, new: ServiceMode) -> bool:

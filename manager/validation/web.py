@@ -6,8 +6,8 @@ from collections.abc import Container
 
 from common.errors import InvalidArgument
 from common.model import Service, ServiceSpec
-from common.webaddresses import explicit_routes, is_private_hostname, label_routes
-from common.webchecks import check_route
+from common.specs.route_checks import check_route
+from common.web.service_routes import explicit_routes, is_private_hostname, label_routes
 from manager.state.lookup import redact_if_hidden
 from manager.store.base import View
 

@@ -7,8 +7,8 @@ import os
 import sys
 from collections.abc import Sequence
 
-from common import needs
 from common.errors import ShoalError
+from common.host import requirements
 from common.settings import DEFAULT_GROUP, DEFAULT_ROOT
 from shoal.install import steps
 
@@ -57,7 +57,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _print_plan(todo: Sequence[steps.SetupStep], *, remove: bool) -> None:
-    if not remove and (lacking := needs.missing_requirements()):
+    if not remove and (lacking := requirements.missing_requirements()):
         _print_line("Missing on this machine:")
         for need in lacking:
             _print_line(f"  {need.name:18}{need.purpose}")

@@ -16,8 +16,8 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from common import kernel_limits, needs
 from common.errors import ShoalError
+from common.host import kernel_limits, requirements
 from common.settings import DEFAULT_GROUP
 
 UNIT_FILE = Path("/etc/systemd/system/shoald.service")
@@ -34,8 +34,8 @@ class SetupStep(NamedTuple):
 
 def plan_install() -> Iterator[SetupStep]:
     """Yield the setup steps. Raises ShoalError if packages are missing and the host has no supported package manager."""
-    if lacking := needs.missing_requirements():
-        if not (command := needs.install_command(lacking)):
+    if lacking := requirements.missing_requirements():
+        if not (command := requirements.install_command(lacking)):
             names = ", ".join(need.name for need in lacking)
             raise ShoalError(f"this machine lacks {names}, and has neither apt-get nor dnf: install them first")
         if command[0] == "apt-get":

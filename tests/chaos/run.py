@@ -16,10 +16,10 @@ from examples.lab.processes import load_factor
 from tests.chaos.clients import Client, OperationLog, OutcomeUnknown, RequestNotSent, call_api
 from tests.chaos.faults import FaultInjector
 from tests.chaos.history import Operation, find_violation
-from tests.chaos.leftovers import container_ids, list_resources, unexpected_errors
-from tests.chaos.load import SimulatedUser
+from tests.chaos.leaks import container_ids, list_resources, unexpected_errors
 from tests.chaos.schedule import generate_schedule
 from tests.chaos.watcher import InvariantWatcher, VersionChecker, slot_violations
+from tests.chaos.workload import SimulatedUser
 from tests.harness.lab import ClusterLab, lab
 from tests.harness.services import SLEEP
 

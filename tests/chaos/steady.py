@@ -12,7 +12,7 @@ from pathlib import Path
 from statistics import median
 
 from examples.lab.hosts import Host
-from tests.chaos.load import SimulatedUser
+from tests.chaos.workload import SimulatedUser
 from tests.harness.lab import ClusterLab, lab
 
 WARMUP_MINUTES = 5.0  # memory may grow during this time

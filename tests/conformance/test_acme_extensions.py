@@ -12,9 +12,9 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from common.identity.building import certificate_builder, load_certificate, sign_certificate, subject_key_id
-from manager.certificates import authority
-from manager.certificates.account import AcmeAccount, AcmeError
+from common.identity.x509_utils import certificate_builder, load_certificate, sign_certificate, subject_key_id
+from manager.controllers.certificates import acme_client
+from manager.controllers.certificates.account import AcmeAccount, AcmeError
 
 DAY = timedelta(days=1)
 PROFILE = "shortlived"
@@ -81,14 +81,14 @@ def server() -> Iterator[FakeAcmeServer]:
 
 @pytest.fixture
 def account(server: FakeAcmeServer) -> AcmeAccount:
-    return AcmeAccount(directory=f"{server.url}/dir", key=authority.generate_key(), url=f"{server.url}/account")
+    return AcmeAccount(directory=f"{server.url}/dir", key=acme_client.generate_key(), url=f"{server.url}/account")
 
 
 def test_renewal_time_is_within_suggested_window(server: FakeAcmeServer, account: AcmeAccount) -> None:
     now, key = datetime.now(UTC).replace(microsecond=0), ec.generate_private_key(ec.SECP256R1())
     chain = sign_certificate(certificate_builder(x509.Name([]), key.public_key(), (now - DAY, now + 90 * DAY)), key)
     server.renewal = (now + 2 * DAY, now + 3 * DAY)
-    at = authority.suggested_renewal_time(account, chain)
+    at = acme_client.suggested_renewal_time(account, chain)
     assert at is not None
     assert server.renewal[0] <= at <= server.renewal[1]
     found = load_certificate(chain)
@@ -99,7 +99,7 @@ def test_renewal_time_is_within_suggested_window(server: FakeAcmeServer, account
 
 def test_order_includes_profile(server: FakeAcmeServer, account: AcmeAccount) -> None:
     for profile in ("", PROFILE):
-        authority.create_order(account, ["shop.example.com"], authority.generate_key(), profile)
+        acme_client.create_order(account, ["shop.example.com"], acme_client.generate_key(), profile)
     assert [order.get("profile") for order in server.asked] == [None, PROFILE]
     with pytest.raises(AcmeError, match="the authority refuses: there is no such profile"):
-        authority.create_order(account, ["shop.example.com"], authority.generate_key(), "eternal")
+        acme_client.create_order(account, ["shop.example.com"], acme_client.generate_key(), "eternal")

@@ -30,7 +30,7 @@ from common.model import (
 )
 from common.model.service import Replicated, SecretReference, TaskRestartPolicy
 from common.settings import Settings
-from manager.dispatcher import Dispatcher
+from manager.dispatcher.dispatcher import Dispatcher
 from manager.loops.all import all_loops
 from manager.loops.driver import LoopDriver
 from manager.store.base import Delete, Put
@@ -39,8 +39,8 @@ from manager.store.store import StateStore, open_store
 from tests.harness.serving import background_tasks, serving
 from tests.harness.tasks import FakeHost, FixedMembership
 from tests.harness.wait import eventually
-from worker.session.base import ContainerPhase
-from worker.session.client import ManagerSession
+from worker.agent.base import ContainerPhase
+from worker.agent.client import ManagerSession
 
 replace = msgspec.structs.replace
 

@@ -13,9 +13,8 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from common import wire
+from common.api.http import Handler
 from common.errors import Unavailable
-from common.http import Handler
 from common.identity.tls import Peer as Sender
 from common.model import (
     SECOND,
@@ -29,17 +28,18 @@ from common.model import (
     VolumeHome,
     VolumeHomeSpec,
 )
-from common.model.beyond import SUPPORTED_FEATURES
+from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import DispatcherConfig, EngineDescription, ManagerStatus, RootCA, TLSInfo
-from manager.ca.guard import PEER_KEY
-from manager.dispatcher import Dispatcher
+from common.protocol import wire
+from manager.auth.ca.authorizer import PEER_KEY
 from manager.dispatcher.debounce import MIN_ROUND_INTERVAL
+from manager.dispatcher.dispatcher import Dispatcher
 from manager.store.base import Delete, Put
 from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
 from tests.harness.serving import background_tasks, serving
 from tests.harness.wait import eventually
-from tests.unit.dispatcher.objects import CLUSTER, make_web_task
+from tests.unit.manager.dispatcher.objects import CLUSTER, make_web_task
 
 NOW = datetime(2024, 5, 1, tzinfo=UTC)
 

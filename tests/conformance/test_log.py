@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from common.errors import Conflict, NoSpace, ShoalError, Unavailable
-from manager.raft import wal
-from manager.raft.core import Config, Entry, HardState, Ready
-from manager.raft.storage import Storage
 from manager.store.log import Log
+from manager.store.raft import wal
+from manager.store.raft.core import Config, Entry, HardState, Ready
+from manager.store.raft.storage import Storage
 from tests.harness.etcd import shared_etcd_cluster
 from tests.harness.logs import LOG_KINDS, Recorder, etcd_log, log_opener, raft
 from tests.harness.wait import eventually
@@ -173,7 +173,7 @@ async def test_corrupt_wal_record_gives_clear_error(tmp_path: Path) -> None:
 
 
 async def test_missing_wal_segment_gives_clear_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("manager.raft.wal.SEGMENT_SIZE", 200)
+    monkeypatch.setattr("manager.store.raft.wal.SEGMENT_SIZE", 200)
     await run_and_propose(raft(tmp_path), Recorder(), *(b"%d" % n for n in range(30)))
     assert len(wal_segments(tmp_path)) > 3
     wal_segments(tmp_path)[1].unlink()

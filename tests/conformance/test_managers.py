@@ -11,17 +11,19 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common import http, wire
+from common.api import http
 from common.errors import Unavailable
 from common.identity.client import RequestTimeout
 from common.identity.tls import Tls
 from common.model import SECOND, Cluster, Node, NodeSpec, Task, TaskState
 from common.model.node import ManagerStatus
+from common.protocol import wire
 from common.settings import Settings
-from manager.ca.guard import PeerAuthorizer
-from manager.dispatcher import Dispatcher, session
-from manager.remote import managers
-from manager.remote.managers import ConnectedManagers
+from manager.auth.ca.authorizer import PeerAuthorizer
+from manager.dispatcher import session
+from manager.dispatcher.dispatcher import Dispatcher
+from manager.dispatcher.remote import managers
+from manager.dispatcher.remote.managers import ConnectedManagers
 from manager.store.base import Change, Put
 from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
@@ -32,9 +34,9 @@ from tests.harness.proxy import FreezableProxy
 from tests.harness.serving import background_tasks, serving
 from tests.harness.tasks import FakeHost, FixedMembership
 from tests.harness.wait import eventually
-from tests.unit.dispatcher.objects import CLUSTER, make_web_task
-from worker.session.base import ContainerPhase
-from worker.session.client import ManagerSession
+from tests.unit.manager.dispatcher.objects import CLUSTER, make_web_task
+from worker.agent.base import ContainerPhase
+from worker.agent.client import ManagerSession
 
 ROOT = RootIssuer()
 

@@ -17,19 +17,19 @@ from common.model import Config, ConfigSpec, Node, NodeSpec
 from common.model.node import ManagerStatus
 from common.settings import Settings
 from manager.api.server import create_local_app
-from manager.etcd.client import EtcdClient
-from manager.etcd.keys import KeyLayout
-from manager.etcd.log import EtcdLog
-from manager.etcd.wire import delete_op, prefix_end
-from manager.migration.endpoints import MIGRATE_PATH, MigrationEndpoints, require_reachable_managers
-from manager.migration.following import serve_across_migrations
-from manager.migration.places import StoreLocation, current_store_location
-from manager.raft.core import Settings as CoreSettings
-from manager.raft.log import RaftLog
-from manager.raft.node import RaftOptions
+from manager.recovery.migration.endpoints import MIGRATE_PATH, MigrationEndpoints, require_reachable_managers
+from manager.recovery.migration.store_location import StoreLocation, current_store_location
+from manager.recovery.migration.switchover import serve_across_migrations
 from manager.store.base import Put
+from manager.store.etcd.client import EtcdClient
+from manager.store.etcd.keys import KeyLayout
+from manager.store.etcd.log import EtcdLog
+from manager.store.etcd.wire import delete_op, prefix_end
 from manager.store.log import Log
 from manager.store.move import LogRetired, StoreMove
+from manager.store.raft.core import Settings as CoreSettings
+from manager.store.raft.log import RaftLog
+from manager.store.raft.node import RaftOptions
 from manager.store.store import StateStore, open_store
 from tests.harness.etcd import shared_etcd_cluster
 from tests.harness.logs import EtcdOptions
@@ -229,8 +229,8 @@ async def test_migration_resumes_after_crash_at_each_step(
     tmp_path: Path, etcd_store: Callable[[], str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The manager crashes after the old log is closed: first before seeding the new log, then before recording the new backend."""
-    from manager.etcd import seeding
-    from manager.migration import following
+    from manager.recovery.migration import switchover
+    from manager.store.etcd import seeding
 
     class Crash(BaseException): ...
 
@@ -241,7 +241,7 @@ async def test_migration_resumes_after_crash_at_each_step(
         [member] = cluster.members
         async with background_writers(cluster):
             await cluster.writes()
-            for module, name in ((seeding, "fill"), (following, "note_place")):
+            for module, name in ((seeding, "fill"), (switchover, "note_place")):
                 with monkeypatch.context() as patch:
                     patch.setattr(module, name, crash)
                     if name == "fill":

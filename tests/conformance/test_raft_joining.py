@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from manager.raft.core import Settings
-from manager.raft.joining import become_member, join_route
+from manager.store.raft.core import Settings
+from manager.store.raft.joining import become_member, join_route
 from tests.harness.raft_group import OPTIONS, RaftGroup, TlsNetwork, node_id
 from tests.harness.wait import eventually
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from common.errors import Conflict, Unavailable
-from manager.raft import compactor
-from manager.raft.peers import peers
+from manager.store.raft import compactor
+from manager.store.raft.peers import peers
 from tests.harness.ports import free_port
 from tests.harness.raft_group import InProcessNetwork, Network, RaftGroup, TlsNetwork
 from tests.harness.wait import eventually

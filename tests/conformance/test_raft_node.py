@@ -11,10 +11,10 @@ import msgspec
 import pytest
 
 from common.errors import Conflict, TooLarge, Unavailable
-from manager.raft.core import Config, Core, InstallSnapshot, Message, Settings
-from manager.raft.core.messages import Heartbeat
-from manager.raft.node import RaftNode, RaftOptions
-from manager.raft.storage import Storage
+from manager.store.raft.core import Config, Core, InstallSnapshot, Message, Settings
+from manager.store.raft.core.messages import Heartbeat
+from manager.store.raft.node import RaftNode, RaftOptions
+from manager.store.raft.storage import Storage
 from tests.harness.logs import Recorder
 from tests.harness.wait import eventually
 

@@ -9,10 +9,10 @@ import pytest
 
 from common.errors import Unavailable
 from common.identity.tls import SERVER_NAME, Tls
-from manager.raft.core import Config, Entry, InstallSnapshot, Message, Snapshot, encode_message
-from manager.raft.core.messages import Append, Heartbeat
-from manager.raft.peers import Peers, connection, peers
-from manager.raft.peers.wire import (
+from manager.store.raft.core import Config, Entry, InstallSnapshot, Message, Snapshot, encode_message
+from manager.store.raft.core.messages import Append, Heartbeat
+from manager.store.raft.peers import Peers, connection, peers
+from manager.store.raft.peers.wire import (
     MIN_PROTOCOL_VERSION,
     PROTOCOL_VERSION,
     STREAM_PATH,

@@ -15,7 +15,7 @@ from tests.harness.wait import eventually
 from worker.runtime.base import ExitStatus
 from worker.runtime.cgroups import Cgroup, cgroup_hierarchies
 from worker.runtime.conmon import ConmonRuntime
-from worker.runtime.faults import StartFailed
+from worker.runtime.start_errors import StartFailed
 
 pytestmark = pytest.mark.parametrize("shop", installed_runtimes(), indirect=True)
 # Waits for the terminal size, because conmon applies a resize asynchronously.

@@ -12,17 +12,17 @@ import msgspec
 import pytest
 from aiohttp import web
 
-from common import wire
-from common.doctor import Difference
 from common.model import Network, TaskState
+from common.protocol import wire
+from common.protocol.doctor import Difference
+from common.protocol.wire import Complete, Hello, Incremental, LogChunk, LogRequest, StatusBatch, Welcome
 from common.settings import Settings
-from common.wire import Complete, Hello, Incremental, LogChunk, LogRequest, StatusBatch, Welcome
 from tests.harness.serving import background_tasks, serving
 from tests.harness.tasks import FakeHost, FixedMembership, make_assignments, network, task
 from tests.harness.wait import eventually
+from worker.agent.base import ContainerPhase
+from worker.agent.client import ManagerSession
 from worker.runtime.base import LogLine
-from worker.session.base import ContainerPhase
-from worker.session.client import ManagerSession
 
 TIMEOUT = 5.0  # seconds
 

@@ -11,8 +11,8 @@ import pytest
 from common.errors import Conflict, InvalidArgument, NotFound, ShoalError
 from common.settings import Settings
 from tests.harness.image_store import list_tree, unmount_and_remove
+from worker.host.events import EventBus
 from worker.images.overlay import mounts_below
-from worker.node.events import EventBus
 from worker.volumes.local import ANONYMOUS_LABEL, LocalVolumes
 
 TMPFS = {"type": "tmpfs", "device": "tmpfs", "o": "size=1m,mode=0750"}

@@ -9,8 +9,8 @@ from aiohttp import web
 from playwright.sync_api import Browser, Page, expect
 
 from tests.dashboard.browser import PageOpener, checked_pages, chromium
+from tests.dashboard.live_node import DESKTOP, open_dashboard, open_route
 from tests.dashboard.mock import DASHBOARD_DIST, MockDashboardServer, generate_cluster
-from tests.dashboard.real import DESKTOP, open_dashboard, open_route
 from tests.harness.daemon import Daemon
 
 expect.set_options(timeout=90_000)  # long enough for a busy machine

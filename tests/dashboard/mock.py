@@ -14,8 +14,9 @@ from pathlib import Path
 
 from aiohttp import web
 
-from common import http, rights, tickets
-from common.dashboard import SECURITY_HEADERS, SIGN_IN_PATH, TICKET_PATH
+from common.api import http
+from common.auth import route_policy, tickets
+from common.web.dashboard import SECURITY_HEADERS, SIGN_IN_PATH, TICKET_PATH
 
 DASHBOARD_DIST = Path(__file__).parents[2] / "dashboard" / "dist"
 NAMES = ["web", "api", "worker", "db", "cache", "mail", "search", "queue", "metrics", "proxy"]
@@ -226,7 +227,12 @@ class MockDashboardServer:
         return web.json_response({"ticket": ticket})
 
     async def _session(self, _request):
-        known = {"name": "ann", "role": self.role, "stacks": ["shop"], "allowed": rights.allowed_routes(self.role)}
+        known = {
+            "name": "ann",
+            "role": self.role,
+            "stacks": ["shop"],
+            "allowed": route_policy.allowed_routes(self.role),
+        }
         user = known if self.token else None
         return web.json_response({"user": user, "server": "host-1", "version": "0.2.0"})
 

@@ -12,7 +12,7 @@ from examples.lab.cluster import Cluster
 from examples.lab.hosts import REPO, Lab
 from examples.lab.layout import Blueprint, Folder
 from tests.dashboard.browser import chromium
-from tests.dashboard.real import open_dashboard, open_route
+from tests.dashboard.live_node import open_dashboard, open_route
 from tests.harness.images import archive, busybox_layer
 
 SHOP = Path(__file__).with_name("shop.yaml")

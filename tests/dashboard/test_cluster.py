@@ -6,7 +6,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.dashboard.browser import navigate
-from tests.dashboard.real import XSS_PAYLOAD, button, open_dashboard
+from tests.dashboard.live_node import XSS_PAYLOAD, button, open_dashboard
 from tests.harness.cluster import daemon_cluster
 from tests.harness.images import busybox_archive
 from tests.harness.ports import free_port

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.dashboard.real import button, open_route, running_node
+from tests.dashboard.live_node import button, open_route, running_node
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 

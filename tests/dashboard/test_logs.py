@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.dashboard.real import XSS_PAYLOAD, button, running_node, select_by_label
+from tests.dashboard.live_node import XSS_PAYLOAD, button, running_node, select_by_label
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
-from tests.dashboard.real import PHONE, button, open_route, running_node, select_by_label
+from tests.dashboard.live_node import PHONE, button, open_route, running_node, select_by_label
 from tests.harness.daemon import Daemon
 from tests.harness.services import Services
 from tests.harness.wait import until

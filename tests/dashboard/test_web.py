@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.dashboard.real import button, open_route, running_node
+from tests.dashboard.live_node import button, open_route, running_node
 from tests.harness.daemon import Daemon
 from tests.harness.machine import run
 from tests.harness.pebble import Pebble, pebble

@@ -34,12 +34,12 @@ from typing import Any
 from examples.lab.host import Host
 from examples.lab.layout import OUTSIDE
 from tests.harness.api import UnixHttpConnection
+from tests.harness.git_repository import GitRepository
 from tests.harness.images import archive, layer
 from tests.harness.lab import call_host_api
 from tests.harness.machine import run_in_netns
 from tests.harness.pebble import EAB_CREDENTIALS, pebble
 from tests.harness.release import VersionedLab, booted_lab
-from tests.harness.repositories import GitRepository
 
 DATA = Path(__file__).resolve().parent
 ROOT = "/var/lib/shoal"

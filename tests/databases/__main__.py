@@ -13,9 +13,9 @@ from collections import Counter
 from pathlib import Path
 from statistics import median
 
+from tests.databases.bank_cluster import BankCluster, bank_cluster
 from tests.databases.inside.engines import ENGINES
 from tests.databases.rounds import FAULTS, RoundRunner
-from tests.databases.world import BankCluster, bank_cluster
 
 ROUND_KINDS = ("copies", "losses", "moves", "restores")
 

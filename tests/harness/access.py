@@ -10,18 +10,18 @@ from pathlib import Path
 
 from aiohttp import web
 
-from common.identity.start import ManagerStart
+from common.identity.manager_start import ManagerStart
 from common.settings import Settings
 from manager.api.server import create_peer_app
 from manager.api.tickets import TicketsApi
-from manager.ca.guard import path_audience
+from manager.auth.ca.authorizer import path_audience
+from manager.controllers.members import StandaloneGroup
 from manager.daemon import tls_port_routes
+from manager.dispatcher.remote.managers import NoManagers
+from manager.log_backend import open_log
 from manager.loops.driver import LoopDriver
-from manager.members import StandaloneGroup
 from manager.metrics import LatencyHistograms, MetricsEndpoint
-from manager.migration.endpoints import MigrationEndpoints
-from manager.opening import open_log
-from manager.remote.managers import NoManagers
+from manager.recovery.migration.endpoints import MigrationEndpoints
 from tests.harness.daemon import REPO
 from tests.harness.manager import CLUSTER, MANAGER_ID, Manager, manager
 

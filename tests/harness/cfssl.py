@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from tests.harness.authorities import CertificatePair
+from tests.harness.root_certificates import CertificatePair
 from tests.harness.serving import serving
 
 _PEM = serialization.Encoding.PEM

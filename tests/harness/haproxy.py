@@ -5,11 +5,11 @@ import socket
 import subprocess
 from pathlib import Path
 
-from worker.web.accesslog import LOG_FD_VARIABLE
-from worker.web.authority import make_placeholder_certificate
-from worker.web.configuration import CHROOT_DIR, INTERNAL_SOCKETS, certificate_path, render_files
-from worker.web.plan import ProxyPlan, tls_hostnames
-from worker.web.slots import ServerSlots
+from worker.proxy.accesslog import LOG_FD_VARIABLE
+from worker.proxy.configuration import CHROOT_DIR, INTERNAL_SOCKETS, certificate_path, render_files
+from worker.proxy.local_ca import make_placeholder_certificate
+from worker.proxy.plan import ProxyPlan, tls_hostnames
+from worker.proxy.slots import ServerSlots
 
 
 def haproxy_config_errors(plan: ProxyPlan, servers: ServerSlots, folder: Path) -> str:

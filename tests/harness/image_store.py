@@ -11,11 +11,11 @@ import pytest
 
 from common.settings import Settings
 from tests.harness import warm
+from worker.host.events import EventBus
 from worker.images.base import Image
-from worker.images.loading import LoadedImage
+from worker.images.load_archive import LoadedImage
 from worker.images.overlay import mounts_below
 from worker.images.store import LocalImages
-from worker.node.events import EventBus
 from worker.runtime.syscalls import MNT_DETACH, unmount
 
 _KERNEL = tuple(int(number) for number in os.uname().release.split(".")[:2])

@@ -12,8 +12,8 @@ from pathlib import Path
 from common.model.container import ContainerConfig
 from common.settings import Settings
 from tests.harness.images import archive, layer
+from worker.host.events import EventBus
 from worker.images.store import LocalImages
-from worker.node.events import EventBus
 
 
 async def main(root: Path) -> None:

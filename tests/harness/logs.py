@@ -5,12 +5,12 @@ from pathlib import Path
 from typing import Any
 
 from common.errors import Conflict
-from manager.etcd.log import EtcdLog
-from manager.etcd.log import EtcdLogOptions as EtcdOptions
-from manager.raft.log import RaftLog
-from manager.raft.node import RaftOptions
+from manager.store.etcd.log import EtcdLog
+from manager.store.etcd.log import EtcdLogOptions as EtcdOptions
 from manager.store.log import Log
 from manager.store.memory_log import MemoryLog
+from manager.store.raft.log import RaftLog
+from manager.store.raft.node import RaftOptions
 from tests.harness.etcd import shared_etcd_cluster
 
 LOG_KINDS = ("memory", "raft", "etcd")

@@ -9,24 +9,25 @@ from typing import Any
 from aiohttp import web
 from msgspec.structs import replace
 
-from common import http, places
+from common.api import http
 from common.identity import Identity, Keys, requests
 from common.identity.requests import CertificateResponse, JoinRequest
 from common.identity.tls import Peer, Tls
 from common.model import Cluster, Node, NodeSpec
-from common.model.beyond import SUPPORTED_FEATURES
+from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import CAConfig, JoinTokens, ManagerStatus
+from common.protocol import attachment_api
+from manager.api.attachments import AttachmentsApi
 from manager.api.context import Context
-from manager.api.guests import AttachmentsApi
 from manager.api.server import create_peer_app, serve_peers
-from manager.ca.authority import initialize_ca, issue_certificate, unseal_root_key
-from manager.ca.certificates import sign_csr
-from manager.ca.guard import PEER_KEY, RAFT_STREAM_PATH, SESSION_PATH
-from manager.ca.tokens import build_join_tokens
+from manager.auth.ca.authority import initialize_ca, issue_certificate, unseal_root_key
+from manager.auth.ca.authorizer import PEER_KEY, RAFT_STREAM_PATH, SESSION_PATH
+from manager.auth.ca.certificates import sign_csr
+from manager.auth.ca.tokens import build_join_tokens
+from manager.controllers.members import StandaloneGroup
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.loops.base import Loop
 from manager.loops.root_rotation import RootRotationLoop
-from manager.members import StandaloneGroup
 from manager.state.vault import Vault
 from manager.store.base import Put, StoredObject
 from manager.store.memory_log import MemoryLog
@@ -149,7 +150,7 @@ async def manager(config: CAConfig | None = None) -> AsyncIterator[Manager]:
 
 
 def _routes(context: Context) -> list[web.RouteDef]:
-    paths = (RAFT_STREAM_PATH, places.ATTACHMENTS_PATH, "/shoal/v1/status")
+    paths = (RAFT_STREAM_PATH, attachment_api.ATTACHMENTS_PATH, "/shoal/v1/status")
     return [
         web.get(SESSION_PATH, endless_response),
         *(web.get(path, _echo_peer) for path in paths),

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from worker.network.doctor.tables import ruleset_generation
 from worker.network.kernel import nft
-from worker.network.kernel.low_numbers import FD_SETSIZE
+from worker.network.kernel.low_fds import FD_SETSIZE
 
 ROUNDS = 100
 

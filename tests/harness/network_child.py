@@ -11,9 +11,9 @@ from common.ids import hex_id
 from common.model import NetworkSpec
 from common.settings import Settings
 from tests.harness.networks import FakeControlPlane, tcp
+from worker.host.events import EventBus
 from worker.network.assembly.networks import LocalNetworks
 from worker.network.base import Attachment, SandboxSpec
-from worker.node.events import EventBus
 
 
 async def main(root: str, state: str, seed: str) -> None:

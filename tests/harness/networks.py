@@ -13,14 +13,14 @@ from common.ids import hex_id
 from common.model import AttachedContainer, Network, NetworkSpec
 from common.model.container import EndpointIPAMConfig, EndpointSettings
 from common.model.network import IPAM, IPAMPool
-from common.places import AttachResponse
+from common.protocol.attachment_api import AttachResponse
 from common.settings import Settings
 from tests.harness.machine import run_in_netns
 from tests.harness.netns import Host, host
+from worker.host.events import EventBus
 from worker.network.assembly.networks import LocalNetworks
 from worker.network.base import Attachment, LocalNodeInfo, PortMapping, Sandbox, SandboxSpec
 from worker.network.kernel.nft import apply_script
-from worker.node.events import EventBus
 
 
 class FakeControlPlane:

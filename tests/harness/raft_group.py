@@ -10,13 +10,13 @@ from pathlib import Path
 import msgspec
 from aiohttp import web
 
-from common import http
+from common.api import http
 from common.errors import Unavailable
 from common.identity.tls import Tls, peer_from_request
-from manager.raft.core import Config, InstallSnapshot, Message, Settings
-from manager.raft.log import RaftLog
-from manager.raft.node import RaftOptions
-from manager.raft.peers import Peers
+from manager.store.raft.core import Config, InstallSnapshot, Message, Settings
+from manager.store.raft.log import RaftLog
+from manager.store.raft.node import RaftOptions
+from manager.store.raft.peers import Peers
 from tests.harness.identities import RootIssuer
 from tests.harness.logs import Recorder
 from tests.harness.serving import serving

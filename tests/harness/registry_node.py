@@ -20,37 +20,37 @@ from msgspec.structs import replace
 
 from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable, error_from_status
 from common.model import Node, NodeStatus, RegistryContent
+from common.protocol.wire import BlobSourceReply
 from common.settings import Settings
-from common.wire import BlobSourceReply
 from manager.api.context import Context
 from manager.api.registry import RegistryApi as Endpoints
 from manager.api.server import create_local_app
-from manager.dispatcher.directory import SubscriptionIndex
+from manager.controllers.members import StandaloneGroup
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.node_assignments import NodeAssignments
+from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.loops.all import all_loops
 from manager.loops.driver import LoopDriver
-from manager.members import StandaloneGroup
 from manager.state.bootstrap import bootstrap_changes, new_manager_node
 from manager.state.vault import Vault
 from manager.store.base import Put
 from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
 from tests.harness.serving import background_tasks
+from worker.host.events import EventBus
+from worker.host.registry_errors import RegistryError
 from worker.images.config import digest_of
+from worker.images.p2p.partial_blob import CONNECTION_ERRORS, BlobStream
+from worker.images.p2p.source import BlobRequest, Upstream
 from worker.images.pins import PinSet
+from worker.images.registry.registry import Registry
+from worker.images.registry.server import app_runner
+from worker.images.registry.server import create_registry_app as registry_application
 from worker.images.store import LocalImages
-from worker.node.events import EventBus
-from worker.node.refusal import RegistryError
-from worker.registry.registry import Registry
-from worker.registry.server import app_runner
-from worker.registry.server import create_registry_app as registry_application
-from worker.sharing.part import CONNECTION_ERRORS, BlobStream
-from worker.sharing.supply import BlobRequest, Upstream
 
 
 class FakeManagerClient:
-    """Replaces the manager client of worker/api/registry.py for one node. While `away` is set, every request fails."""
+    """Replaces the manager client of worker/api/registry_admin.py for one node. While `away` is set, every request fails."""
 
     def __init__(self, node_id: str, client: TestClient[Any, Any]) -> None:
         self.node_id = node_id

@@ -20,10 +20,10 @@ from common.model import (
     TaskState,
     TaskStatus,
 )
-from common.wire import Assignments
-from common.wire import MembershipUpdate as MembershipMessage
+from common.protocol.wire import Assignments
+from common.protocol.wire import MembershipUpdate as MembershipMessage
+from worker.agent.base import ContainerPhase, ObservedContainer
 from worker.runtime.base import LogLine, LogReader
-from worker.session.base import ContainerPhase, ObservedContainer
 
 
 def task(

@@ -13,25 +13,25 @@ import aiohttp
 import msgspec
 from aiohttp import web
 
-from common import trust
 from common.identity import requests
+from common.net import tls_trust
 from common.settings import Settings
 from manager.api import server as manager_server
+from manager.api.oidc import OidcApi
 from manager.api.routes import routes as manager_routes
-from manager.api.signin import OidcApi
 from manager.api.tickets import TicketsApi
 from manager.api.users import PATH
-from manager.remote.managers import NoManagers
+from manager.dispatcher.remote.managers import NoManagers
 from tests.harness.certificates import CertificateAuthority
 from tests.harness.manager import Manager, manager
 from tests.harness.ports import free_port
 from tests.harness.serving import background_tasks
 from worker.api import server
-from worker.api.page import PublicEndpoints
-from worker.api.roles import ApiAuthenticator
+from worker.api.auth import ApiAuthenticator
+from worker.api.public_endpoints import PublicEndpoints
 from worker.api.tls import ApiTls
-from worker.membership.manager import ManagerApi as Client
-from worker.membership.users import UserAuthenticator
+from worker.membership.authenticator import UserAuthenticator
+from worker.membership.manager_api import ManagerApi as Client
 
 
 class UserApi:
@@ -67,7 +67,7 @@ class UserApi:
         return context
 
     def context(self, files: tuple[Path, Path] | None = None) -> ssl.SSLContext:
-        context = trust.create_client_context(self.authority.file)
+        context = tls_trust.create_client_context(self.authority.file)
         if files is not None:
             context.load_cert_chain(*files)
         return context

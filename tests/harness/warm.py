@@ -30,11 +30,11 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from cli import catalog
-from common import metrics
+from common.api import metrics
 
 _REPO = Path(__file__).resolve().parents[2]
 _DAEMON = ["shoal", "daemon"]
-_CHILDREN = ["worker.images.child", "worker.build.files.helper", "worker.copies.child"]
+_CHILDREN = ["worker.images.child", "worker.builder.files.helper", "worker.storage.replication.child"]
 _TEST_CHILDREN = ["tests.harness.network_child", "tests.harness.runtime_child"]
 _PARENTS = (_DAEMON, ["tests.harness.image_worker"])  # these get their own fork server
 _COMMAND = ["shoal", "-H"]
@@ -42,9 +42,9 @@ _FORKABLE = (*_PARENTS, ["shoal", "manager"], _COMMAND, *([name] for name in _CH
 _LAZY_IMPORTS = (
     "cryptography.hazmat.backends.openssl.backend",
     "encodings.idna",
-    "manager.ca.certificates",
-    "manager.raft.log",
-    "manager.raft.peers",
+    "manager.auth.ca.certificates",
+    "manager.store.raft.log",
+    "manager.store.raft.peers",
 )
 _PRELOADED_MODULES = ("shoal.daemon", "worker.daemon", "manager.daemon", *_CHILDREN, *_LAZY_IMPORTS)
 # a fork would ignore these

@@ -13,12 +13,12 @@ from aiohttp import WSMsgType, web
 from aiohttp.abc import AbstractResolver, ResolveResult
 
 from common.model import WebRoute
-from common.wire import Backend, ServiceEndpoint
+from common.protocol.wire import Backend, ServiceEndpoint
 from tests.harness.netns import Host, host
 from tests.harness.wait import eventually
-from worker.web.accesslog import AccessLog
-from worker.web.plan import ProxyInputs
-from worker.web.proxy import WebProxy
+from worker.proxy.accesslog import AccessLog
+from worker.proxy.plan import ProxyInputs
+from worker.proxy.proxy import WebProxy
 
 PORT = 8000  # backend port
 LOOPBACK_ADDRESS = "127.0.0.1"

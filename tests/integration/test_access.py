@@ -15,19 +15,19 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from msgspec.structs import replace
 
-from common import trust
-from common.doctor import CLUSTER_DOCTOR_PATH, DiagnosisRequest
 from common.errors import Forbidden
 from common.identity import Identity, requests
 from common.identity.identity import standalone_identity
 from common.identity.requests import RENEW_PATH
 from common.identity.tls import LOCKED_ROLE, SERVER_NAME, Peer, Tls, pinned_context
 from common.model import Node, NodeSpec
-from common.registry import PUT_MANIFEST, Manifest, PutManifest
+from common.net import tls_trust
+from common.protocol.doctor import CLUSTER_DOCTOR_PATH, DiagnosisRequest
+from common.protocol.registry_api import PUT_MANIFEST, Manifest, PutManifest
 from common.settings import Settings
 from manager.api.routes import peer_routes
 from manager.api.server import create_peer_app, serve_peers
-from manager.ca import removal
+from manager.auth.ca import removal
 from tests.harness.access import (
     Route,
     documented_access_table,
@@ -41,12 +41,12 @@ from tests.harness.manager import CLUSTER, Manager, issue_identity, manager
 from tests.harness.ports import free_port
 from worker.api import metrics
 from worker.api import server as api
-from worker.api.roles import ApiAuthenticator
+from worker.api.auth import ApiAuthenticator
 from worker.api.tls import ApiTls
 from worker.daemon import _shared_routes
-from worker.registry.accounts import RegistryAuthenticator
-from worker.registry.registry import Registry
-from worker.registry.server import create_registry_app
+from worker.images.registry.auth import RegistryAuthenticator
+from worker.images.registry.registry import Registry
+from worker.images.registry.server import create_registry_app
 
 CERT_LIFETIME = timedelta(days=1)
 PATH_PARAMETER = re.compile(r"\{[^}]*\}")
@@ -176,7 +176,7 @@ async def test_every_api_route_requires_an_authorized_certificate(tmp_path: Path
 
 
 def _context(authority: CertificateAuthority, files: tuple[Path, Path] | None) -> ssl.SSLContext:
-    context = trust.create_client_context(authority.file)
+    context = tls_trust.create_client_context(authority.file)
     if files is not None:
         context.load_cert_chain(*files)
     return context

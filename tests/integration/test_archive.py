@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness import holes
-from tests.harness.clients import requires_docker_23
+from tests.harness import sparse_files
 from tests.harness.daemon import Daemon
+from tests.harness.docker_version import requires_docker_23
 from tests.harness.wait import until
 
 
@@ -275,16 +275,16 @@ def _volumes(shoald: Daemon) -> set[str]:
 
 def test_shoal_cp_preserves_sparse_files(shoald: Daemon, either: str, tmp_path: Path) -> None:
     """The file is so large that copying its zeros would time out."""
-    file = holes.make_sparse_file(tmp_path / "disk", 200 << 30, {0: b"first", 77 << 30: os.urandom(100_000)})
+    file = sparse_files.make_sparse_file(tmp_path / "disk", 200 << 30, {0: b"first", 77 << 30: os.urandom(100_000)})
     for words in ((str(file), f"{either}:/vol/"), (f"{either}:/vol/disk", str(tmp_path / "back"))):
         done = shoald.shoal("cp", *words)
         assert done.returncode == 0, done.stderr
-    assert holes.nonzero_pages(tmp_path / "back") == holes.nonzero_pages(file)
+    assert sparse_files.nonzero_pages(tmp_path / "back") == sparse_files.nonzero_pages(file)
     exec_shell(shoald, either, "rm /vol/disk")
 
 
 def test_clients_without_sparse_support_receive_zeros(shoald: Daemon, container: str, tmp_path: Path) -> None:
-    file = holes.make_sparse_file(tmp_path / "disk", 32 << 20, {9 << 20: b"data"})
+    file = sparse_files.make_sparse_file(tmp_path / "disk", 32 << 20, {9 << 20: b"data"})
     shoald.docker("cp", str(file), f"{container}:/root/")
     assert int(exec_shell(shoald, container, "stat -c %b /root/disk")) * 512 < 2 << 20
     shoald.docker("cp", f"{container}:/root/disk", str(tmp_path / "back"))

@@ -35,7 +35,7 @@ def hold_exclusive_lock(repository: Path, node_id: str) -> Iterator[subprocess.P
     """Run restic as the given node. It locks the repository and then blocks while it opens a FIFO."""
     fifo = repository.parent / "fifo"
     os.mkfifo(fifo)
-    as_node = [sys.executable, "-m", "worker.backups.inside", str(os.getpid()), node_id, "", "", ""]
+    as_node = [sys.executable, "-m", "worker.storage.backups.inside", str(os.getpid()), node_id, "", "", ""]
     restic = ["restic", "--no-cache", "-r", str(repository), "key", "passwd", "--new-password-file", str(fifo)]
     with subprocess.Popen([*as_node, *restic], env={**os.environ, "RESTIC_PASSWORD": KEY}) as process:
         try:

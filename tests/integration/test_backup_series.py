@@ -11,9 +11,9 @@ import pytest
 from common.model import Target
 from common.settings import Settings
 from tests.harness.wait import eventually
-from worker.backups.backups import BackupOperations
-from worker.node.events import EventBus
-from worker.node.node import Engine
+from worker.host.events import EventBus
+from worker.host.node import Engine
+from worker.storage.backups.operations import BackupOperations
 from worker.volumes.local import LocalVolumes
 
 

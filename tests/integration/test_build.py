@@ -26,13 +26,13 @@ from tests.harness.daemon import Daemon
 from tests.harness.images import layer
 from tests.harness.machine import command_lines, run
 from tests.harness.wait import until
-from tests.unit.buildkit.wires import FakeSession
-from worker.buildkit.grpc import GrpcClient
-from worker.buildkit.http2 import Http2Connection
-from worker.buildkit.messages import Empty, ListWorkersResponse, StatusResponse
-from worker.buildkit.protobuf import decode
-from worker.buildkit.session import GrpcTunnel
-from worker.buildkit.session_messages import Bytes
+from tests.unit.worker.builder.buildkit.fakes import FakeSession
+from worker.builder.buildkit.grpc import GrpcClient
+from worker.builder.buildkit.http2 import Http2Connection
+from worker.builder.buildkit.messages import Empty, ListWorkersResponse, StatusResponse
+from worker.builder.buildkit.protobuf import decode
+from worker.builder.buildkit.session import GrpcTunnel
+from worker.builder.buildkit.session_messages import Bytes
 
 
 @pytest.fixture(scope="module")

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from common.listing import encode_record, encode_transfer_header
+from common.protocol.context_transfer import encode_record, encode_transfer_header
 from tests.harness.builds import BuildClient
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.images import busybox_archive

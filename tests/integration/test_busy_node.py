@@ -12,11 +12,11 @@ import aiohttp
 import manager.daemon
 import worker.daemon
 from common.identity import Identity, IdentityFile
-from common.identity.start import ManagerStart
+from common.identity.manager_start import ManagerStart
 from common.settings import Settings
-from tests.harness.clockwork import VirtualTimeLoop, run
 from tests.harness.netns import host
 from tests.harness.serving import background_tasks
+from tests.harness.virtual_time import VirtualTimeLoop, run
 from worker.membership.membership import Membership
 
 MINUTES = 10

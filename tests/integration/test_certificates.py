@@ -13,7 +13,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from common import places, unauthenticated
+from common.api import unauthenticated
 from common.errors import Conflict, Forbidden, InvalidArgument, ShoalError, TooLarge, Unauthorized, Unavailable
 from common.identity import Identity, requests
 from common.identity.certificate import Certificate
@@ -23,21 +23,22 @@ from common.identity.token import make_join_token
 from common.identity.trust import tls_info
 from common.ids import object_id
 from common.model import Node, NodeDescription, NodeSpec, Receiver, ReceiverSpec
-from common.model.beyond import LEGACY_FEATURES
+from common.model.feature_gates import LEGACY_FEATURES
 from common.model.node import CAConfig, ManagerStatus
-from common.users import SERVER_OU
+from common.protocol import attachment_api
+from common.protocol.users_api import SERVER_OU
 from manager.api import ca
 from manager.api.ca import NodeCertificateApi
 from manager.api.server import create_local_app, serve
-from manager.ca import removal
-from manager.ca.guard import RAFT_STREAM_PATH, SESSION_PATH
-from manager.ca.rotation import apply_cluster_spec
-from manager.ca.tokens import rotate_join_secrets
+from manager.auth.ca import removal
+from manager.auth.ca.authorizer import RAFT_STREAM_PATH, SESSION_PATH
+from manager.auth.ca.rotation import apply_cluster_spec
+from manager.auth.ca.tokens import rotate_join_secrets
 from manager.loops.roles import RoleChangeLoop
-from tests.harness.authorities import make_root_ca
 from tests.harness.identities import RootIssuer
 from tests.harness.manager import CLUSTER, MANAGER_ID, Manager, identity_of, issue_identity, manager
 from tests.harness.ports import free_port
+from tests.harness.root_certificates import make_root_ca
 
 STATUS = "/shoal/v1/status"
 
@@ -74,7 +75,7 @@ async def test_node_joins_with_the_role_of_its_token(server: Manager, role: str)
     assert identity.keys is not None
     assert identity.keys.cluster == (bytes(32) if role == "manager" else b"")
     who = Peer(node.id, role, CLUSTER)
-    assert msgspec.convert(await get_as(server, identity, places.ATTACHMENTS_PATH), Peer) == who
+    assert msgspec.convert(await get_as(server, identity, attachment_api.ATTACHMENTS_PATH), Peer) == who
 
 
 async def test_a_wrong_token_is_refused(server: Manager) -> None:
@@ -154,7 +155,7 @@ async def test_renewal_keeps_existing_connections_open(server: Manager) -> None:
     ports = []
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=client.client)) as session:
         for _ in range(2):
-            async with session.get(f"{url}{places.ATTACHMENTS_PATH}", server_hostname=SERVER_NAME) as response:
+            async with session.get(f"{url}{attachment_api.ATTACHMENTS_PATH}", server_hostname=SERVER_NAME) as response:
                 await response.read()
                 ports.append(response.headers["X-Port"])
             await server.renew()
@@ -166,7 +167,7 @@ async def test_renewal_keeps_existing_connections_open(server: Manager) -> None:
 
 
 async def test_requests_without_certificate_are_unauthorized(server: Manager) -> None:
-    for path in (places.ATTACHMENTS_PATH, STATUS, RAFT_STREAM_PATH, "/nowhere"):
+    for path in (attachment_api.ATTACHMENTS_PATH, STATUS, RAFT_STREAM_PATH, "/nowhere"):
         with pytest.raises(Unauthorized, match="certificate is needed"):
             await requests.call_manager_once("GET", server.address, path, pinned_context(server.identity.roots))
     with pytest.raises(Unauthorized):
@@ -196,7 +197,7 @@ async def test_unauthenticated_connections_time_out(server: Manager, monkeypatch
     async with asyncio.timeout(10):
         await reader.readuntil(b"body did not come within")
     slow.close()
-    writer.write(f"GET {places.ATTACHMENTS_PATH} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
+    writer.write(f"GET {attachment_api.ATTACHMENTS_PATH} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
     assert b"200 OK" in await known.readline()
     writer.close()
 
@@ -214,7 +215,7 @@ async def test_locked_manager_has_worker_access_and_gets_no_keys(server: Manager
     stand_in, late = (
         issue_identity(server, Peer(node_id, LOCKED_ROLE, CLUSTER), timedelta(seconds=life)) for life in (3600, -2)
     )
-    assert (await get_as(server, stand_in, places.ATTACHMENTS_PATH))["node_id"] == node_id
+    assert (await get_as(server, stand_in, attachment_api.ATTACHMENTS_PATH))["node_id"] == node_id
     for path in (STATUS, RAFT_STREAM_PATH):
         with pytest.raises(Forbidden, match=f"node {node_id} is not a manager"):
             await get_as(server, stand_in, path)
@@ -239,9 +240,11 @@ async def test_node_cannot_act_for_another_node(server: Manager) -> None:
         (MANAGER_ID, f"cannot ask for node {MANAGER_ID}"),
         (worker.node_id, "network net not found"),
     ):
-        wish = places.AttachRequest(node_id=node_id, container_id="c", network="net")
+        wish = attachment_api.AttachRequest(node_id=node_id, container_id="c", network="net")
         with pytest.raises(ShoalError, match=sentence):
-            await requests.call_manager_once("POST", server.address, places.ATTACHMENTS_PATH, Tls(worker).client, wish)
+            await requests.call_manager_once(
+                "POST", server.address, attachment_api.ATTACHMENTS_PATH, Tls(worker).client, wish
+            )
 
 
 async def test_foreign_certificate_fails_the_handshake(server: Manager) -> None:
@@ -269,7 +272,7 @@ async def test_removed_node_loses_access_immediately(server: Manager) -> None:
         with pytest.raises(aiohttp.ClientPayloadError):
             await response.content.read()
     for identity in (worker, other):
-        for path in (places.ATTACHMENTS_PATH, RAFT_STREAM_PATH):
+        for path in (attachment_api.ATTACHMENTS_PATH, RAFT_STREAM_PATH):
             with pytest.raises(Forbidden, match="it was removed"):
                 await get_as(server, identity, path)
         with pytest.raises(Forbidden, match="it was removed"):
@@ -353,7 +356,7 @@ async def test_expired_certificate_is_reissued_with_proof_of_key(server: Manager
         await renew(server, late)
     answer = await requests.request_expired_renewal(server.address, late.roots, late.certificate, late.keys.tls)
     back = identity_of(answer, late.keys.tls)
-    assert (await get_as(server, back, places.ATTACHMENTS_PATH))["node_id"] == "late"
+    assert (await get_as(server, back, attachment_api.ATTACHMENTS_PATH))["node_id"] == "late"
     with pytest.raises(Forbidden, match="not signed by the key"):
         await requests.request_expired_renewal(
             server.address, late.roots, late.certificate, requests.generate_key_and_csr()[0]
@@ -370,7 +373,7 @@ async def test_renewal_handles_valid_expired_and_local_socket_cases(server: Mana
         issue_identity(server, Peer(worker.node_id, "worker", CLUSTER), timedelta(seconds=-2)), role="worker"
     )
     answer, key = await requests.renew_node_certificate(server.address, late)
-    assert await get_as(server, identity_of(answer, key), places.ATTACHMENTS_PATH)
+    assert await get_as(server, identity_of(answer, key), attachment_api.ATTACHMENTS_PATH)
     own = issue_identity(server, Peer(MANAGER_ID, "manager", CLUSTER), timedelta(seconds=-2))
     async with serve(
         create_local_app(NodeCertificateApi(server.context).routes(), server.context.store), tmp_path / "manager.sock"
@@ -426,7 +429,7 @@ async def test_root_rotation_completes_while_nodes_join(server: Manager, kind: s
     assert server.cluster.root_rotation is not None
     assert server.cluster.root_rotation.issuing
     await server.renew()
-    assert await get_as(server, missed, places.ATTACHMENTS_PATH)
+    assert await get_as(server, missed, attachment_api.ATTACHMENTS_PATH)
     joined = await server.join()  # with the old root's token
     assert server.tokens.worker == token
 
@@ -436,7 +439,7 @@ async def test_root_rotation_completes_while_nodes_join(server: Manager, kind: s
     assert server.cluster.root_rotation is None
     await server.renew()
     for identity in (worker, missed, joined, await server.join()):
-        assert await get_as(server, identity, places.ATTACHMENTS_PATH)
+        assert await get_as(server, identity, attachment_api.ATTACHMENTS_PATH)
     with pytest.raises(InvalidArgument, match="does not match fingerprint"):
         await requests.fetch_root(server.address, token)
     if pair:

@@ -13,8 +13,8 @@ import pytest
 from common.identity import Identity, Keys
 from tests.harness.cluster import DaemonCluster, daemon_cluster, is_manager
 from tests.harness.daemon import Daemon
+from tests.harness.file_search import files_containing
 from tests.harness.services import Services
-from tests.harness.traces import files_containing
 from tests.harness.wait import until
 from worker.membership.stand_in import StandInFile
 

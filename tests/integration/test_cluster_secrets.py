@@ -4,9 +4,9 @@ import base64
 
 from tests.harness.cluster import LONG_HEARTBEAT_FLAGS, DaemonCluster, daemon_cluster
 from tests.harness.daemon import Daemon
+from tests.harness.file_search import files_containing
 from tests.harness.machine import mounts_below
 from tests.harness.services import Services
-from tests.harness.traces import files_containing
 from tests.harness.wait import until
 
 SECRET = "a-marker-that-nobody-else-writes-4711"

@@ -17,8 +17,8 @@ import pytest
 
 from common.settings import Settings
 from tests.harness.api import UnixHttpConnection
-from tests.harness.clients import requires_docker_23
 from tests.harness.daemon import Daemon
+from tests.harness.docker_version import requires_docker_23
 from tests.harness.machine import Snapshot
 from tests.harness.wait import until
 from worker.runtime.cgroups import Cgroup

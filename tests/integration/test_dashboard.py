@@ -17,7 +17,7 @@ from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.services import Services
 from tests.harness.wait import until
-from worker.tunnel import usage
+from worker.api.tunnel import usage
 
 # Point the dashboard at stub assets, because building the real ones needs Node.js.
 LAUNCH_SCRIPT = (

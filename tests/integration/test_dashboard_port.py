@@ -10,10 +10,13 @@ import pytest
 from aiohttp import web
 from yarl import URL
 
-from common import caller, dashboard, http, tickets, users
-from common.dashboard import TICKET_PATH
+from common.api import http
+from common.auth import caller, tickets
+from common.protocol import users_api
+from common.web import dashboard
+from common.web.dashboard import TICKET_PATH
 from manager.api.users import PATH
-from manager.state import credentials
+from manager.state import user_credentials
 from tests.harness.users import UserApi, serve_user_api
 from worker.api.dashboard import get_session
 
@@ -106,7 +109,7 @@ async def test_session_token_is_revoked_with_its_parent_token(at: UserApi) -> No
 
 
 async def test_token_use_is_recorded_and_extends_the_session(at: UserApi, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(credentials, "SESSION_LIFETIME", timedelta(seconds=1000))
+    monkeypatch.setattr(user_credentials, "SESSION_LIFETIME", timedelta(seconds=1000))
     token = await at.token("ann", "view")
     async with at.session() as browser:
         async with browser.post("/dashboard/session", headers={"Authorization": f"Bearer {token}"}) as answer:
@@ -121,14 +124,14 @@ async def test_token_use_is_recorded_and_extends_the_session(at: UserApi, monkey
             return (await tokens())["dashboard"]["Until"] > before["dashboard"]["Until"]
 
         before = await tokens()
-        monkeypatch.setattr(users, "USE_REPORT_INTERVAL", 0.0)
-        monkeypatch.setattr(credentials, "USE_RECORD_INTERVAL", timedelta(0))
+        monkeypatch.setattr(users_api, "USE_REPORT_INTERVAL", 0.0)
+        monkeypatch.setattr(user_credentials, "USE_RECORD_INTERVAL", timedelta(0))
         await wait_for_value(use_extends_expiry, True)
         assert "UsedAt" in (await tokens())["token"]
 
 
 def _token_id(token: str) -> str:
-    return users.credential_digest(token.encode()).hex()[:12]
+    return users_api.credential_digest(token.encode()).hex()[:12]
 
 
 async def wait_for_value(ask: Callable[[], Awaitable[Any]], wanted: Any) -> None:

@@ -17,8 +17,8 @@ from hypothesis import strategies as st
 from common.errors import ShoalError
 from tests.harness.image_store import requires_erofs
 from worker.images.erofs.image import write_erofs_image
-from worker.images.layerwork import extract_tar
-from worker.images.tar.applier import ExtractOptions
+from worker.images.layer_io import extract_tar
+from worker.images.tar.extractor import ExtractOptions
 from worker.images.tar.tarformat import (
     CHAR_DEVICE,
     DIRECTORY,

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from common.errors import Unavailable
-from manager.etcd.election import Election
-from manager.etcd.log import EtcdLog
-from manager.etcd.wire import prefix_end
+from manager.store.etcd.election import Election
+from manager.store.etcd.log import EtcdLog
+from manager.store.etcd.wire import prefix_end
 from tests.harness.etcd import EtcdCluster, EtcdMember, etcd
 from tests.harness.logs import Recorder, etcd_log
 from tests.harness.serving import background_tasks

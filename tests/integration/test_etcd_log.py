@@ -8,16 +8,16 @@ from pathlib import Path
 
 import pytest
 
-from common import trust
 from common.errors import InvalidArgument, ShoalError, Unavailable
+from common.net import tls_trust
 from common.settings import Settings
-from manager.etcd import client as client_module
-from manager.etcd import proposer
-from manager.etcd.client import EtcdClient
-from manager.etcd.keys import KeyLayout
-from manager.etcd.log import EtcdLog, EtcdLogOptions
-from manager.etcd.opening import create_etcd_log as from_settings
-from manager.etcd.wire import Op, RangeResponse, delete_op, prefix_end, put_op
+from manager.store.etcd import client as client_module
+from manager.store.etcd import proposer
+from manager.store.etcd.client import EtcdClient
+from manager.store.etcd.factory import create_etcd_log as from_settings
+from manager.store.etcd.keys import KeyLayout
+from manager.store.etcd.log import EtcdLog, EtcdLogOptions
+from manager.store.etcd.wire import Op, RangeResponse, delete_op, prefix_end, put_op
 from tests.harness.certificates import CertificateAuthority
 from tests.harness.etcd import EtcdCluster, etcd
 from tests.harness.logs import Recorder, etcd_log
@@ -382,7 +382,7 @@ async def test_etcd_over_tls_requires_a_client_certificate(tmp_path: Path) -> No
     with etcd(1, *flags, scheme="https") as server:
         store = "etcd://" + server.urls[0].removeprefix("https://")
         trusted = {"store_ca": str(ca.file), "store_cert": str(mine), "store_key": str(mine_key)}
-        context = trust.create_client_context(ca.file)
+        context = tls_trust.create_client_context(ca.file)
         context.load_cert_chain(mine, mine_key)
         until(lambda: server.members[0].healthy(context), "etcd answers")
         machine = Recorder()
@@ -390,7 +390,7 @@ async def test_etcd_over_tls_requires_a_client_certificate(tmp_path: Path) -> No
         async with log.run(machine):
             await log.propose(b"x", leading=True)
         assert machine.data == [b"x"]
-        nameless = trust.create_client_context(ca.file)
+        nameless = tls_trust.create_client_context(ca.file)
         stranger = EtcdLog(server.urls, "/shoal", "b", context=nameless, options=EtcdLogOptions(patience=1))
         with pytest.raises(Unavailable, match="no member of etcd"):
             async with stranger.run(Recorder()):

@@ -8,22 +8,22 @@ import pytest
 from cryptography.x509.oid import ExtendedKeyUsageOID
 from msgspec.structs import replace
 
-from common import places
 from common.errors import Unavailable
 from common.identity import requests
 from common.identity.tls import Peer, Tls
 from common.model import User, UserSpec
 from common.model.node import CAConfig, ExternalCA
-from common.users import USER_OU
+from common.protocol import attachment_api
+from common.protocol.users_api import USER_OU
 from manager.api.users import CreateUserRequest, UsersApi
-from manager.ca.authority import issue_certificate
-from manager.ca.certificates import allows_server_auth
-from manager.ca.external import sign_with_external_ca
-from manager.ca.rotation import apply_cluster_spec, finish_rotation
-from tests.harness.authorities import CertificatePair, make_root_ca
+from manager.auth.ca.authority import issue_certificate
+from manager.auth.ca.certificates import allows_server_auth
+from manager.auth.ca.external import sign_with_external_ca
+from manager.auth.ca.rotation import apply_cluster_spec, finish_rotation
 from tests.harness.cfssl import FakeCfssl, cfssl
 from tests.harness.manager import manager
 from tests.harness.ports import free_port
+from tests.harness.root_certificates import CertificatePair, make_root_ca
 
 NODE = Peer("node1", "worker", "cluster0")
 SUBJECT = [{"O": "cluster0", "OU": "shoal-worker"}]
@@ -54,7 +54,7 @@ async def test_external_ca_issues_node_certificates(server: FakeCfssl) -> None:
         assert one.cluster.root_ca.sealed_key == b""
         assert one.cluster.tls_info.trust_root == ROOT.certificate
         worker = await one.join()
-        await requests.call_manager_once("GET", one.address, places.ATTACHMENTS_PATH, Tls(worker).client)
+        await requests.call_manager_once("GET", one.address, attachment_api.ATTACHMENTS_PATH, Tls(worker).client)
         asked = server.requests[-1]
         assert asked["subject"] == {"CN": worker.node_id, "names": [{"O": "cluster0", "OU": "shoal-worker"}]}
         assert asked["hosts"] == ["shoal-worker", worker.node_id]

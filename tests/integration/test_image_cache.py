@@ -9,8 +9,8 @@ from pathlib import Path
 from common.settings import Settings
 from tests.harness.image_store import image_store, load
 from tests.harness.images import busybox_archive
+from worker.host.events import EventBus
 from worker.images.store import LocalImages
-from worker.node.events import EventBus
 
 MEGABYTE = 1 << 20
 

@@ -15,7 +15,7 @@ import pytest
 
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.model.container import ContainerConfig
-from tests.harness import holes
+from tests.harness import sparse_files
 from tests.harness.image_store import (
     image_store,
     join_chunks,
@@ -28,7 +28,7 @@ from tests.harness.image_store import (
 from tests.harness.images import archive, busybox_archive, layer
 from worker.images.base import FileChange
 from worker.images.overlay import MAX_LAYERS, LayerMounter, mounts_below
-from worker.images.saving import SaveSelection, save_images
+from worker.images.save_archive import SaveSelection, save_images
 from worker.images.store import LocalImages
 
 LAYER_FORMATS = ["files", pytest.param("erofs", marks=requires_erofs)]
@@ -339,7 +339,7 @@ async def test_committed_sparse_files_use_no_space_for_holes(store: LocalImages)
     for name in ("lastlog", "other"):
         assert (again / name).read_bytes() == (root / name).read_bytes()
         if store.components.layers.get(store.find("app:2").chains[-1]).form == "files" or EROFS_REPORTS_HOLES:
-            assert holes.nonzero_pages(again / name) == holes.nonzero_pages(root / name)
+            assert sparse_files.nonzero_pages(again / name) == sparse_files.nonzero_pages(root / name)
             (again / name).chmod(0o600)  # overlayfs copies it up
             assert (again / name).stat().st_blocks * 512 < 4 << 20
     await store.unmount("d")

@@ -14,8 +14,8 @@ import aiodocker
 import docker
 import pytest
 
-from tests.harness.clients import requires_docker_23
 from tests.harness.daemon import Daemon
+from tests.harness.docker_version import requires_docker_23
 from tests.harness.images import archive, layer
 from tests.harness.machine import run
 from tests.harness.wait import until

@@ -9,7 +9,7 @@ from ipaddress import ip_address
 import pytest
 
 from common.model import NetworkSpec
-from common.wire import Peer
+from common.protocol.wire import Peer
 from tests.harness.frames import (
     ARP,
     BROADCAST_MAC,

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from examples.lab.groups import LabCgroup
+from examples.lab.cgroups import LabCgroup
 from examples.lab.hosts import REPO, Host, Lab
 from examples.lab.layout import BRIDGE, Blueprint, Folder, LabError
 from tests.harness.lab import lab as make

@@ -12,8 +12,8 @@ from tests.harness.wait import until
 from worker.runtime.base import ExitStatus
 from worker.runtime.conmon import ConmonRuntime
 from worker.runtime.layout import BundleLayout
+from worker.runtime.log_handoff import LogHandoff
 from worker.runtime.process import wait_for_exit
-from worker.runtime.successor import LogHandoff
 
 SLOW_OUTPUT_SCRIPT = 'i=0; while [ $i -lt {count} ]; do i=$((i+1)); echo "line $i"; sleep {pause}; done'
 

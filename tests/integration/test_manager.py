@@ -10,7 +10,7 @@ import aiohttp
 
 from common.identity import Identity
 from common.identity.identity import standalone_identity
-from common.identity.start import ManagerStart
+from common.identity.manager_start import ManagerStart
 from common.settings import Settings
 from manager.daemon import run
 

@@ -6,17 +6,17 @@ from pathlib import Path
 
 import pytest
 
-from common.doctor import Difference
 from common.model import Network
 from common.model.service import PortConfig
-from common.wire import Backend, ServiceEndpoint
+from common.protocol.doctor import Difference
+from common.protocol.wire import Backend, ServiceEndpoint
 from tests.harness.netns import in_namespace
 from tests.harness.networks import NetworkTestbed, network_testbed, static_attachment, tcp
 from tests.integration.test_network_dns import dns_lookup
 from tests.integration.test_network_services import make_service_endpoint
 from tests.integration.test_network_tunnels import make_overlay, make_peer
 from worker.network.base import LocalNodeInfo, Sandbox
-from worker.network.doctor import doctor, names
+from worker.network.doctor import dns_checks, doctor
 
 VIP = "10.50.0.200"
 
@@ -26,7 +26,7 @@ def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the doctor's waits, and prevent automatic repairs before the test has examined the damage."""
     monkeypatch.setattr(doctor, "STARTUP_DELAY", 3600.0)
     monkeypatch.setattr(doctor, "RECHECK_DELAY", 0.01)
-    monkeypatch.setattr(names, "QUERY_TIMEOUT", 0.05)
+    monkeypatch.setattr(dns_checks, "QUERY_TIMEOUT", 0.05)
 
 
 class DoctorScenario:

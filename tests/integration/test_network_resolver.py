@@ -10,13 +10,13 @@ import pytest
 
 from common.model import NetworkSpec
 from common.model.service import PortConfig
-from common.wire import Backend, Peer
+from common.protocol.wire import Backend, Peer
 from tests.harness.netns import call_greeter, greeter, socket_in
 from tests.harness.networks import NetworkTestbed, address, network_testbed, static_attachment
 from tests.harness.wait import eventually
 from tests.integration.test_network_dns import build_query, dns_lookup, query_udp, upstream_dns_server
 from tests.integration.test_network_services import VIP, make_overlay, make_service_endpoint
-from worker.network.names import dns_link
+from worker.network.names import resolver_supervisor
 from worker.network.resolver import wire
 from worker.network.resolver.wire import AAAA, NOERROR, NXDOMAIN, PTR, SRV, A
 
@@ -108,7 +108,7 @@ async def test_long_lived_client_socket_survives_resolver_socket_renewal() -> No
 
 
 async def test_resolver_exits_with_the_last_sandbox(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(dns_link, "IDLE_TIMEOUT", 0.05)
+    monkeypatch.setattr(resolver_supervisor, "IDLE_TIMEOUT", 0.05)
     async with network_testbed() as here:
         await here.networks.create(NetworkSpec(name="net"))
         one = await here.open("one", "net")

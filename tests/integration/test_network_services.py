@@ -10,7 +10,7 @@ from common.errors import Conflict, ShoalError, Unavailable
 from common.model import Network, NetworkSpec
 from common.model.network import IPAM, IPAMPool
 from common.model.service import PortConfig
-from common.wire import Backend, ServiceEndpoint
+from common.protocol.wire import Backend, ServiceEndpoint
 from tests.harness import sctp
 from tests.harness.machine import run_in_netns
 from tests.harness.netns import call_greeter, greeter, in_namespace, is_unreachable, socket_in

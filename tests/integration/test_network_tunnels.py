@@ -9,7 +9,7 @@ from common.errors import Conflict, Unsupported
 from common.ids import object_id
 from common.model import Network, NetworkSpec, WireGuard
 from common.model.network import IPAM, IPAMPool
-from common.wire import Peer
+from common.protocol.wire import Peer
 from tests.harness.netns import in_namespace
 from tests.harness.networks import NetworkTestbed, network_testbed, static_attachment
 from tests.harness.wait import eventually

@@ -28,7 +28,7 @@ from worker.network.model.records import Endpoint
 from worker.network.names import dns_sockets
 from worker.network.services import balance, return_path
 from worker.network.services.balance import IngressMesh, port_frontend, vip_frontend
-from worker.network.wireguard import seal
+from worker.network.wireguard import leak_guard
 
 OTHER_NFT_DIR = Path(__file__).resolve().parents[2] / ".venv/nft"  # fetched by packaging/nft
 TABLE_NAME = "shoal_test"
@@ -92,7 +92,9 @@ RULESETS: dict[str, Callable[[], str]] = {
     "service addresses": vip_table,
     "the way back to clients": lambda: return_path._table_script("lo"),
     "names": lambda: dns_sockets.redirect_script(1000, 2000),
-    "encrypted networks": lambda: seal.table_script(TABLE_NAME, "wg0", [(4097, 4789), (4098, 4789), (5000, 4790)]),
+    "encrypted networks": lambda: leak_guard.table_script(
+        TABLE_NAME, "wg0", [(4097, 4789), (4098, 4789), (5000, 4790)]
+    ),
 }
 
 

@@ -10,8 +10,8 @@ import pytest
 
 from tests.harness.cluster import DaemonCluster, daemon_cluster
 from tests.harness.daemon import REPO, Daemon
+from tests.harness.file_search import files_containing
 from tests.harness.letterbox import NotificationSink
-from tests.harness.traces import files_containing
 from tests.harness.wait import until
 
 PATH = "/shoal/v1/cluster/receivers"

@@ -12,24 +12,26 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from common import grants, reach, wire
+from common.auth import grants
 from common.errors import NotFound, Unavailable
 from common.identity.tls import Peer, Tls, pinned_context
+from common.net import tunnel_api
+from common.protocol import wire
 from common.settings import Settings
 from examples.lab.processes import load_factor
-from manager.sharing.index import BlobIndex
+from manager.dispatcher.p2p.index import BlobIndex
 from tests.harness.identities import FakeMembership, RootIssuer
 from tests.harness.image_store import image_store
 from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
+from worker.images.p2p import locator, peers
+from worker.images.p2p.locator import raw_digest
+from worker.images.p2p.partial_blob import BlobStream
+from worker.images.p2p.server import PeerRoute
+from worker.images.p2p.sharing import BlobSharing
+from worker.images.p2p.source import BlobRequest
 from worker.images.store import LocalImages
 from worker.membership.membership import Membership
-from worker.sharing import peers, questions
-from worker.sharing.part import BlobStream
-from worker.sharing.questions import raw_digest
-from worker.sharing.server import PeerRoute
-from worker.sharing.sharing import BlobSharing
-from worker.sharing.supply import BlobRequest
 
 CLUSTER_KEY = bytes(32)
 DATA = os.urandom(900_000)
@@ -171,7 +173,7 @@ class PeerCluster:
 
 @pytest.fixture
 async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[PeerCluster]:
-    monkeypatch.setattr(questions, "FULL_REPORT_JITTER", 0.0)
+    monkeypatch.setattr(locator, "FULL_REPORT_JITTER", 0.0)
     made = PeerCluster()
     async with made.stack:
         yield made
@@ -234,7 +236,7 @@ async def test_container_access_requires_a_manager_with_a_current_grant(world: P
     async def status(identity: Any, grant: str) -> int:
         tls = Tls(identity).nodes if identity is not None else pinned_context(world.root.pem)
         tls.check_hostname = False
-        url = f"https://{holder.sharing.address}{reach.TUNNEL_PATH}"
+        url = f"https://{holder.sharing.address}{tunnel_api.TUNNEL_PATH}"
         async with (
             aiohttp.ClientSession() as session,
             session.get(url, ssl=tls, headers={peers.GRANT_HEADER: grant}) as answer,

@@ -11,14 +11,16 @@ import pytest
 
 from common.errors import InvalidArgument
 from common.model import Deployment
-from worker.projects import file
-from worker.projects.reading import read_project
+from worker.api.projects import compose_file
+from worker.api.projects.reading import read_project
 
 
 async def read_confined(folder: Path, keys: str, encoding: str = "utf-8") -> Deployment:
     folder.chmod(0o755)
-    (folder / file.COMPOSE_FILE_NAME).write_text(f"services: {{web: {{image: busybox, {keys}}}}}\n", encoding=encoding)
-    return await file.load_compose_file(folder, file.COMPOSE_FILE_NAME, "shop")
+    (folder / compose_file.COMPOSE_FILE_NAME).write_text(
+        f"services: {{web: {{image: busybox, {keys}}}}}\n", encoding=encoding
+    )
+    return await compose_file.load_compose_file(folder, compose_file.COMPOSE_FILE_NAME, "shop")
 
 
 @pytest.mark.parametrize(
@@ -32,7 +34,7 @@ async def read_confined(folder: Path, keys: str, encoding: str = "utf-8") -> Dep
 )
 async def test_confined_reader_matches_unconfined_reader(tmp_path, keys, encoding):
     confined = await read_confined(tmp_path, keys, encoding)
-    assert confined == read_project(str(tmp_path / file.COMPOSE_FILE_NAME), "shop")
+    assert confined == read_project(str(tmp_path / compose_file.COMPOSE_FILE_NAME), "shop")
 
 
 async def test_confined_reader_suggests_corrections_for_typos(tmp_path):
@@ -52,7 +54,7 @@ def lazy_imports(module: str) -> Iterator[str]:
 
 
 def test_confined_reader_preloads_all_lazy_imports():
-    code = "import sys, worker.projects.reading; print(*sys.modules)"
+    code = "import sys, worker.api.projects.reading; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
     late = {name for module in loaded if module.startswith(("common.", "worker.")) for name in lazy_imports(module)}
     assert "yaml" in late

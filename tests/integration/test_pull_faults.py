@@ -13,22 +13,22 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from aiohttp import web
 
-from common import caller
-from common.caller import Caller
+from common.api.filters import Filters
+from common.auth import caller
+from common.auth.caller import Caller
 from common.errors import Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable, Unsupported
-from common.filters import Filters
-from common.reference import parse_reference
 from common.settings import Settings
+from common.text.image_reference import parse_reference
 from tests.harness.image_store import image_store, leftover_temp_files, unmount_and_remove
 from tests.harness.images import layer
 from tests.harness.ports import free_port
 from tests.harness.registry import IDENTITY_TOKEN, OCI, FakeRegistry
-from worker.distribution import distribution
-from worker.distribution.confined import task_confinement
-from worker.distribution.credentials import Credentials
-from worker.distribution.distribution import Distribution
-from worker.distribution.platforms import host_platform
 from worker.images.base import Image
+from worker.images.distribution import distribution
+from worker.images.distribution.confined import task_confinement
+from worker.images.distribution.credentials import Credentials
+from worker.images.distribution.distribution import Distribution
+from worker.images.distribution.platforms import host_platform
 from worker.images.store import LocalImages
 
 USER_CREDENTIALS = Credentials(username="me", password="right")

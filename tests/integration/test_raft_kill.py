@@ -28,10 +28,10 @@ from common import http
 from common.errors import Unavailable
 from common.identity import Identity
 from common.identity.tls import Tls
-from manager.raft.joining import become_member, route
-from manager.raft.log import RaftLog
-from manager.raft.node import Options
-from manager.raft.peers import Peers
+from manager.store.raft.joining import become_member, route
+from manager.store.raft.log import RaftLog
+from manager.store.raft.node import Options
+from manager.store.raft.peers import Peers
 from tests.harness.logs import Recorder
 from tests.harness.raft_group import node_id
 

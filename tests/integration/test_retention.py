@@ -13,8 +13,8 @@ from common.model import Target
 from common.settings import Settings
 from tests.harness.machine import run
 from tests.harness.wait import until
-from worker.backups import retention
-from worker.backups.restic import Restic
+from worker.storage.backups import retention
+from worker.storage.backups.restic import Restic
 
 PATH, TAG = "/volumes/data", "cluster-1"
 

@@ -7,7 +7,8 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from common import caller, http
+from common.api import http
+from common.auth import caller
 from manager.api.users import PATH
 from tests.harness.manager import endless_response
 from tests.harness.users import UserApi, serve_user_api

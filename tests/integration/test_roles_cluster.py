@@ -13,8 +13,8 @@ import pytest
 from common.compose.names import STACK_LABEL
 from examples.lab.host import SOCKET, Host
 from tests.harness.certificates import CertificateAuthority
+from tests.harness.existence_leaks import nonexistent_name, normalize_response
 from tests.harness.lab import ClusterLab, lab, service_containers
-from tests.harness.strangers import nonexistent_name, normalize_response
 from tests.harness.wait import until
 
 

@@ -16,21 +16,21 @@ from unittest.mock import MagicMock
 import pytest
 from aiohttp import web
 
-from common.caller import DEPLOY, METRICS, VIEW
-from common.rights import MANAGERS, RESTRICTED_ROLES, ROUTE_FLAGS, ROUTE_POLICY, has_route_flag
+from common.auth.caller import DEPLOY, METRICS, VIEW
+from common.auth.route_policy import MANAGERS, RESTRICTED_ROLES, ROUTE_FLAGS, ROUTE_POLICY, has_route_flag
 from common.settings import Settings
 from manager.api.routes import routes as manager_routes
-from manager.backup.endpoints import ClusterBackupEndpoints
-from manager.certificates.endpoints import WebSettingsApi
-from manager.logins.endpoints import RegistryCredentialsApi
-from manager.migration.endpoints import MigrationEndpoints
-from manager.notices.endpoints import ReceiversApi
+from manager.controllers.certificates.endpoints import WebSettingsApi
+from manager.controllers.notifications.endpoints import ReceiversApi
+from manager.controllers.registry_credentials.endpoints import RegistryCredentialsApi
+from manager.recovery.backup.endpoints import ClusterBackupEndpoints
+from manager.recovery.migration.endpoints import MigrationEndpoints
 from tests.harness.certificates import CertificateAuthority
 from tests.harness.daemon import REPO, Daemon, daemon
+from tests.harness.existence_leaks import nonexistent_name, normalize_response
 from tests.harness.images import busybox_archive
-from tests.harness.strangers import nonexistent_name, normalize_response
 from tests.harness.wait import until
-from worker.api.versions.asked import MAX_API_VERSION, MIN_API_VERSION
+from worker.api.versions.negotiation import MAX_API_VERSION, MIN_API_VERSION
 from worker.daemon import _shared_routes, local_only_routes
 
 COMPOSE = """

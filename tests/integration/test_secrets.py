@@ -12,13 +12,13 @@ from urllib.parse import quote
 
 import pytest
 
-from manager.ca.roots import generate_root
+from manager.auth.ca.roots import generate_root
 from tests.harness.certificates import CertificateAuthority
 from tests.harness.daemon import REPO, Daemon, daemon
+from tests.harness.file_search import unique_files
 from tests.harness.images import busybox_archive
 from tests.harness.machine import run
 from tests.harness.services import Services
-from tests.harness.traces import unique_files
 from tests.harness.wait import until
 
 SECRET_SOURCES = (

@@ -3,8 +3,8 @@
 import subprocess
 from collections import Counter
 
+from tests.harness.external_client import continuous_requests
 from tests.harness.services import WEB, Services
-from tests.harness.visitor import continuous_requests
 from tests.harness.wait import until
 
 # Serves its version, and finishes in-flight requests before it exits on SIGTERM.

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.clients import requires_docker_23
+from tests.harness.docker_version import requires_docker_23
 from tests.harness.services import WEB, Services
 from tests.harness.wait import until
 

@@ -13,10 +13,10 @@ import pytest
 
 from examples.lab.hosts import Host
 from examples.lab.layout import OUTSIDE, LabError
+from tests.harness.file_search import files_containing
 from tests.harness.images import busybox_layer, layer
 from tests.harness.lab import ClusterLab, call_host_api
 from tests.harness.lab import lab as make
-from tests.harness.traces import files_containing
 from tests.harness.upstream import UPSTREAM, Upstream, upstream
 from tests.harness.wait import until
 

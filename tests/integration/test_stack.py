@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.clients import requires_docker_23
+from tests.harness.docker_version import requires_docker_23
 from tests.harness.services import IMAGE, Services
 from tests.harness.wait import until
 

@@ -21,15 +21,15 @@ import msgspec
 import pytest
 from cryptography import x509
 
-from common import backup
 from common.identity.file import IdentityFile
+from common.protocol import cluster_backup
 from examples.lab.host import SOCKET, Host
 from examples.lab.layout import OUTSIDE
-from manager.opening import log_keys
-from manager.raft.core import Config, EntryKind
-from manager.raft.storage import Storage
-from manager.raft.waiters import strip_proposal_header
+from manager.log_backend import log_keys
 from manager.store import codec
+from manager.store.raft.core import Config, EntryKind
+from manager.store.raft.storage import Storage
+from manager.store.raft.waiters import strip_proposal_header
 from tests.data import make_cluster
 from tests.data.make_cluster import CLUSTER_API, ROOT, UPSTREAM, UpstreamServer
 from tests.harness.images import busybox_archive
@@ -84,8 +84,8 @@ def assert_matches_recording(host: str, path: str, current: Any) -> None:
 
 
 def read_backup_snapshot() -> bytes:
-    return backup.unpack_backup(
-        backup.decrypt_backup((FIXTURE / "backup").read_bytes(), make_cluster.PASSPHRASE.encode())
+    return cluster_backup.unpack_backup(
+        cluster_backup.decrypt_backup((FIXTURE / "backup").read_bytes(), make_cluster.PASSPHRASE.encode())
     ).state
 
 

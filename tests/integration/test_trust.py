@@ -13,7 +13,7 @@ import pytest
 from cli.trust.browsers import BrowserOwner, find_browser_stores
 from cli.trust.stores import ADDED, ALREADY_PRESENT, CERT_NAME_PREFIX, NOT_PRESENT, REMOVED, certificate_name
 from cli.trust.system import find_system_store
-from tests.harness.authorities import make_root_ca
+from tests.harness.root_certificates import make_root_ca
 from tests.unit.cli.fake import FakeDaemon, fake_daemon
 
 NOBODY_UID = 65534

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from examples.lab.hosts import Host
-from tests.harness.following import running_watch, write_project_file
+from tests.harness.file_watch import running_watch, write_project_file
 from tests.harness.lab import ClusterLab, call_host_api, lab, tasks_on
 from tests.harness.wait import until
 

@@ -22,14 +22,14 @@ from tests.harness.wait import until
 INSPECT_SERVICE_COMMAND = ("curl", "-sS", "--unix-socket", "/run/shoal/shoal.sock", "http://shoal/services/web")
 _SERVICE_SPEC_HEADER = "class ServiceSpec(Spec, frozen=True, kw_only=True):\n"
 NEWER_VERSION_PATCHES = {  # code that the newer version appends to each module
-    "common/wire.py": """
+    "common/protocol/wire.py": """
 class Mood(Message, frozen=True, kw_only=True):
     good: bool = True
 
 _from_worker = msgspec.msgpack.Decoder(FromWorker | Mood)
 _from_manager = msgspec.msgpack.Decoder(FromManager | Mood)
 """,
-    "worker/session/link.py": """
+    "worker/agent/connection.py": """
 _send = Link.send
 async def _talk(self, message):
     await _send(self, wire.Mood())
@@ -43,18 +43,18 @@ async def _talk(self, message):
     await _send(self, wire.Mood())
 WorkerSession._send = _talk
 """,
-    "manager/raft/core/messages.py": """
+    "manager/store/raft/core/messages.py": """
 class Mood(Base, frozen=True):
     good: bool = True
 
 Message = Message | Mood
 decode_message = msgspec.msgpack.Decoder(Message).decode
 """,
-    "manager/raft/core/core.py": """
+    "manager/store/raft/core/core.py": """
 _HANDLERS[m.Mood] = lambda state, message: None
 """,
-    "manager/raft/core/election.py": """
-from manager.raft.core.messages import Mood
+    "manager/store/raft/core/election.py": """
+from manager.store.raft.core.messages import Mood
 _heartbeat = heartbeat
 def heartbeat(state):
     for peer in state.peers:

@@ -23,11 +23,11 @@ from tests.harness.daemon import Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.machine import run
 from tests.harness.wait import until
-from worker.backups import copying, programs
 from worker.engine.container.container import Container
-from worker.engine.lifecycle import holding
+from worker.engine.lifecycle import freezer
 from worker.runtime.cgroups import Cgroup
 from worker.runtime.layout import BundleLayout
+from worker.storage.backups import staging, subprocesses
 
 _HOST_LIBRARY_BINDS = [f"{folder}:{folder}:ro" for folder in ("/usr", "/lib", "/lib64") if os.path.exists(folder)]
 _BANK_TRANSFER_SCRIPT = """
@@ -107,12 +107,12 @@ async def test_mmap_write_without_timestamp_change_is_copied(tmp_path: Path) -> 
     copy.mkdir()
     (source / "file").write_bytes(b"0" * 4096)
     with (source / "file").open("r+b") as file, mmap.mmap(file.fileno(), 4096) as memory:
-        before = time.time() - copying._TIMESTAMP_SLACK
+        before = time.time() - staging._TIMESTAMP_SLACK
         memory[0] = 1  # the page is now dirty
-        await programs.run_command(*copying._RSYNC_COMMAND, f"{source}/", f"{copy}/")
+        await subprocesses.run_command(*staging._RSYNC_COMMAND, f"{source}/", f"{copy}/")
         memory[0] = 2
-        copying._sync_filesystem(source)
-        await copying._copy_changes(source, copy, before)
+        staging._sync_filesystem(source)
+        await staging._copy_changes(source, copy, before)
         assert (copy / "file").read_bytes()[0] == 2
 
 
@@ -120,14 +120,14 @@ async def test_container_is_thawed_when_freeze_times_out(
     shoald: Daemon, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
     # the container must freeze within this time
-    monkeypatch.setattr(holding, "MAX_FREEZE_SECONDS", math.ceil(2 * load_factor()))
+    monkeypatch.setattr(freezer, "MAX_FREEZE_SECONDS", math.ceil(2 * load_factor()))
     id = shoald.launch("still", "sleep", "1000", Init=True)
     request.addfinalizer(lambda: shoald.discard("still"))
     frozen = container_cgroup(shoald, id).is_freeze_requested
     container = cast(Container, SimpleNamespace(id=id, name="still", bundle=shoald.state / "containers" / id))
 
     async def run_while_frozen(meanwhile: Callable[[], Awaitable[object]]) -> None:
-        async with holding.freeze_containers([container]):
+        async with freezer.freeze_containers([container]):
             assert frozen()
             await meanwhile()
 

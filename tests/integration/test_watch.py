@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.daemon import Daemon, daemon
-from tests.harness.following import running_watch, write_project_file
+from tests.harness.file_watch import running_watch, write_project_file
 from tests.harness.images import busybox_archive
 from tests.harness.services import Services, Task
 from tests.harness.wait import until

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from common.model import WebRoute
-from common.wire import WebSettings
+from common.protocol.wire import WebSettings
 from tests.harness.webproxy import LOOPBACK_ADDRESS, PORT, ProxyTestbed, client_pinned_to, proxy_testbed, service
-from worker.web.plan import ProxyInputs
+from worker.proxy.plan import ProxyInputs
 
 SHOP_URL = "https://shop.example.com/"
 TASK_ADDRESSES = ("127.0.1.1", "127.0.1.2")

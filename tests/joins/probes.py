@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from tests.harness.machine import run_in_netns
-from tests.joins.cast import NetworkMember
+from tests.joins.inventory import NetworkMember
 from worker.network.resolver import wire
 
 ECHO_PORT = 7007

@@ -16,7 +16,7 @@ from examples.lab.processes import load_factor
 from tests.chaos.clients import OutcomeUnknown, RequestNotSent, call_api, fetch_raw
 from tests.harness.lab import ClusterLab, lab
 from tests.harness.services import IMAGE, SLEEP
-from tests.joins.cast import NetworkMember, describe_plan_mismatch, list_members, service_vips
+from tests.joins.inventory import NetworkMember, describe_plan_mismatch, list_members, service_vips
 from tests.joins.plan import NETWORKS, Event, Plan
 from tests.joins.probes import Probes
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from tests.harness.daemon import TMPFS_DIR, Daemon, daemon
 from tests.harness.registry import docker_registry
 from tests.kills.fsck import fsck
-from tests.kills.work import CLUSTER_REGISTRY_PORT, UPSTREAM_PORT, ImageWorkload, check_registry_images
+from tests.kills.workload import CLUSTER_REGISTRY_PORT, UPSTREAM_PORT, ImageWorkload, check_registry_images
 
 
 def run_kill_rounds(seed: int, rounds: int, disk: Path = TMPFS_DIR) -> None:

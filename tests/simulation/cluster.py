@@ -24,21 +24,21 @@ from common.model import (
     TaskStatus,
     Version,
 )
-from common.model.beyond import SUPPORTED_FEATURES
+from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import NodeResources
 from common.model.shared import Platform
 from manager.loops.all import all_loops
 from manager.loops.invariants import check_invariants, check_transition
 from manager.loops.reaper import service_removal_changes
 from manager.loops.workqueue import WorkQueue
+from manager.state.canary import with_canary_state
 from manager.state.health import ServiceHealth, assess_health
 from manager.state.specs import apply_service_spec
-from manager.state.trials import with_canary_state
 from manager.store.base import Change, Put
 from manager.store.codec import decode_transaction, encode_transaction
-from manager.store.foreign import UnknownFields
 from manager.store.store import StateMachine
 from manager.store.transaction import Transaction, apply_transaction
+from manager.store.unknown_fields import UnknownFields
 from manager.store.view import LiveView
 
 replace = msgspec.structs.replace

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable
 
-from manager.raft.core import Entry, Role
-from manager.raft.core.state import State
+from manager.store.raft.core import Entry, Role
+from manager.store.raft.core.state import State
 from tests.simulation.raft_member import Member
 
 # (index before the first entry, term at that index, commit index, entries)

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from manager.raft.core import (
+from manager.store.raft.core import (
     Config,
     Core,
     Entry,
@@ -20,7 +20,7 @@ from manager.raft.core import (
     Settings,
     Snapshot,
 )
-from manager.raft.core.messages import VoteReply
+from manager.store.raft.core.messages import VoteReply
 
 TICK_INTERVALS = (6, 9, 10, 11, 30)  # time units between ticks
 SETTINGS = Settings(election=10, heartbeat=2, batch=200, window=4, snapshot_patience=20)
@@ -83,7 +83,7 @@ class Registers:
 class Member:
     """Drives one Raft core.
 
-    `world` (tests/simulation/raft_world.py) provides the network and time, and `pump` mirrors manager/raft/node.py.
+    `world` (tests/simulation/raft_world.py) provides the network and time, and `pump` mirrors manager/store/raft/node.py.
     """
 
     def __init__(self, world: Any, id: str, config: Config, rng: Random) -> None:

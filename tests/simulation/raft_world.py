@@ -10,9 +10,9 @@ from typing import Any
 
 import msgspec
 
-from manager.raft.core import Config, EntryKind, Message
-from manager.raft.core.types import decode_config
-from manager.raft.membership import without_member
+from manager.store.raft.core import Config, EntryKind, Message
+from manager.store.raft.core.types import decode_config
+from manager.store.raft.membership import without_member
 from tests.simulation.raft_checks import ClientHistory, SafetyChecks
 from tests.simulation.raft_member import SETTINGS, TICK_INTERVALS, Member, encode
 

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from common.model import Autoscale, Network, NetworkSpec, Node, ServiceMode, ServiceSpec, WebRoute
 from common.model.service import NetworkAttachmentConfig, Replicated, Reservation, ResourceRequirements
-from common.wire import LoadReport, LoadRequest
-from manager.autoscale.following import LoadTracker
+from common.protocol.wire import LoadReport, LoadRequest
+from manager.controllers.autoscale.tracker import LoadTracker
 from manager.state.scale import with_replica_count
 from manager.store.base import Put
 from tests.simulation.cluster import Simulation, template

@@ -31,8 +31,8 @@ from common.model.shared import Mount
 from manager.loops.all import all_loops
 from manager.loops.balance import AUTO_REBALANCE_DELAY, MAX_CONCURRENT_MOVES
 from manager.loops.workqueue import WorkQueue
-from manager.scheduler.balance import plan_moves
-from manager.scheduler.usage import NodeLoadCache
+from manager.scheduling.scheduler.balance import plan_moves
+from manager.scheduling.scheduler.usage import NodeLoadCache
 from manager.store.base import Put
 from tests.simulation.cluster import Simulation, template
 

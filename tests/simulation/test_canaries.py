@@ -8,7 +8,7 @@ import pytest
 from common.model import SECOND, ServiceMode, ServiceSpec, Task, TaskState, UpdateConfig
 from common.model.service import Canary, Global, Replicated, TaskRestartPolicy
 from manager.api.services import roll_back_service
-from manager.state.trials import promote_canary
+from manager.state.canary import promote_canary
 from manager.store.base import Put
 from tests.simulation.cluster import Simulation, template
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from manager.store.view import LiveView
-from tests.simulation.test_data import cluster_of_four
+from tests.simulation.test_volume_data import cluster_of_four
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec
 
 

@@ -10,7 +10,7 @@ from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import SECOND, Cluster, ServiceMode, ServiceSpec, Task, TaskState
 from common.model.node import ClusterSpec, Orchestration
 from common.model.service import Replicated, TaskRestartPolicy
-from manager.api import shapes
+from manager.api import serializers
 from manager.store.base import Put
 from tests.simulation.cluster import Simulation, template
 
@@ -148,12 +148,12 @@ def test_waiting_task_reports_previous_error_and_next_attempt_time(cluster: Simu
     cluster.commit(Put(replace(first, status=status)))
     cluster.settle()
     waiting = cluster.tasks("web")[-1]
-    shown = shapes.task_json(cluster.view, waiting)
+    shown = serializers.task_json(cluster.view, waiting)
     assert (shown["DesiredState"], shown["Status"]["State"]) == ("pending", "pending")
     assert shown["Status"]["Err"] == "No such image: web:1; next try at 00:01:00 UTC"
     cluster.advance(2 * MINUTE)
     [running] = cluster.running("web")
-    assert "Err" not in shapes.task_json(cluster.view, running)["Status"]
+    assert "Err" not in serializers.task_json(cluster.view, running)["Status"]
 
 
 def test_task_without_attempt_count_keeps_its_restart_delay(cluster: Simulation) -> None:

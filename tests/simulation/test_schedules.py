@@ -14,7 +14,7 @@ from manager.state.health import assess_health
 from manager.state.runs import COMPLETE, FAILED, RUNNING, SKIPPED, STOPPED, last_run_error, start_run
 from manager.state.specs import task_spec
 from manager.store.base import Put
-from manager.validation.accepted import admit_new_service, admit_service_update
+from manager.validation.admission import admit_new_service, admit_service_update
 from tests.simulation.cluster import Simulation, template
 
 HOUR, DAY = 3600, 86400

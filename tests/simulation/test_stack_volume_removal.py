@@ -3,9 +3,9 @@
 from typing import Any
 
 from common.model import Deployment, Volume
-from manager.stacks.deploying import plan_deploy
-from manager.stacks.prepared import prepare_deployment
-from manager.stacks.removing import plan_stack_removal
+from manager.stacks.planner import plan_deploy
+from manager.stacks.teardown import plan_stack_removal
+from manager.stacks.translate import prepare_deployment
 from manager.state.vault import Vault
 from tests.simulation.cluster import Simulation
 

@@ -9,10 +9,10 @@ from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Deployment, Network, Secret, Service, Stack, Task, TaskState
 from manager.loops.all import all_loops
 from manager.loops.workqueue import WorkQueue
-from manager.stacks.deploying import PlannedDeploy, plan_deploy
-from manager.stacks.fitting import annotate_capacity
-from manager.stacks.prepared import prepare_deployment
-from manager.stacks.removing import plan_stack_removal
+from manager.stacks.capacity import annotate_capacity
+from manager.stacks.planner import PlannedDeploy, plan_deploy
+from manager.stacks.teardown import plan_stack_removal
+from manager.stacks.translate import prepare_deployment
 from manager.state.health import assess_health
 from manager.state.slots import should_run
 from manager.state.vault import Vault

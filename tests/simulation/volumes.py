@@ -7,7 +7,7 @@ import msgspec
 from common.model import EPOCH, ContainerSpec, Node, ServiceMode, ServiceSpec, Task, TaskSpec, VolumeHome, VolumeState
 from common.model.service import Replicated
 from common.model.shared import Mount, VolumeOptions
-from manager.state.homes import task_mounts_volume
+from manager.state.volumes import task_mounts_volume
 from manager.store.base import Put
 from tests.simulation.cluster import Simulation
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from common.needs import REQUIREMENTS
+from common.host.requirements import REQUIREMENTS
 from examples.lab.vms import image
 from examples.lab.vms.accelerator import choose_accelerator
 from examples.lab.vms.files import VmImage

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from common.kernel_limits import KERNEL_LIMITS
+from common.host.kernel_limits import KERNEL_LIMITS
 from common.version import VERSION
 from tests.distributions import debian
 from tests.distributions.debian import REPO

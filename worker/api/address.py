@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from common import http
+from common.api import http
 from common.settings import Settings
 from worker.membership.addresses import join_host_port
 from worker.membership.membership import Membership

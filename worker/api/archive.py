@@ -16,17 +16,17 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from common import http
+from common.api import http
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.ids import hex_id
 from common.model.container import ContainerConfig
 from worker.api.uploads import stream_request_body
-from worker.build.changes import merge_config
+from worker.builder.changes import merge_config
 from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
+from worker.host.node import Engine
+from worker.host.userns import user_namespace_path
 from worker.images.jobs import run_job, stream_job
-from worker.node.node import Engine
-from worker.node.users import user_namespace_path
 from worker.runtime.users import resolve_user
 
 

@@ -13,17 +13,17 @@ from pathlib import Path
 import msgspec
 from aiohttp import web
 
-from common import caller
+from common.api.http import Handler
+from common.auth import caller
 from common.errors import InvalidArgument
-from common.http import Handler
 from common.masking import mask_credentials
 from worker.api.http import SKIP_AUDIT_KEY
-from worker.logdrivers.base import LogSource
-from worker.logdrivers.file import FileLogDriver
-from worker.logdrivers.queue import LogQueue
-from worker.logdrivers.syslog import SyslogDriver
+from worker.host import host
 from worker.membership.membership import Membership
-from worker.node import host
+from worker.runtime.logdrivers.base import LogSource
+from worker.runtime.logdrivers.file import FileLogDriver
+from worker.runtime.logdrivers.queue import LogQueue
+from worker.runtime.logdrivers.syslog import SyslogDriver
 
 SYSLOG = "syslog"
 MAX_FIELD_LENGTH = 300  # characters of a path or name

@@ -7,11 +7,11 @@ from typing import Any, Protocol
 
 from aiohttp import web
 
-from common import http
+from common.api import http
 from common.model import Target
 from common.model.base import EngineSpec
 from worker.api.registries import stream_json_messages
-from worker.backups.backups import BackupOperations, TargetRef
+from worker.storage.backups.operations import BackupOperations, TargetRef
 
 VOLUMES_PATH = "/shoal/v1/volumes"
 ProgressMessages = AsyncGenerator[dict[str, Any], None]

@@ -14,30 +14,31 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 import msgspec
 from aiohttp import web
 
-from common import http, listing
+from common.api import http
+from common.api.filters import Filters
+from common.api.parse import parse_json
 from common.errors import InvalidArgument, ShoalError, Unsupported
-from common.filters import Filters
-from common.gitsource import parse_git
+from common.fs.gitsource import parse_git
 from common.model.container import Resources
 from common.model.shared import Ulimit
-from common.parse import parse_json
-from worker.api.agents import AGENT_PATH as AGENT
-from worker.api.agents import SshAgentBroker
+from common.protocol import context_transfer
 from worker.api.buildids import UPLOAD_REQUEST, BuildTracker
 from worker.api.buildkit import BuildKitEndpoints
 from worker.api.registries import json_line, with_error_line
+from worker.api.ssh_agents import AGENT_PATH as AGENT
+from worker.api.ssh_agents import SshAgentBroker
 from worker.api.uploads import stream_request_body
-from worker.build.base import BuildClient, BuildContext, BuildFailed, BuildRequest, StaticBuildClient
-from worker.node.node import Engine
+from worker.builder.base import BuildClient, BuildContext, BuildFailed, BuildRequest, StaticBuildClient
+from worker.host.node import Engine
 
 if TYPE_CHECKING:
     from worker.api.buildstream import ClassicFormatter, RawEventFormatter, TraceFormatter
-    from worker.build.archives import ArchiveContexts
-    from worker.build.helpers import HelperPool
-    from worker.build.leftovers import IntermediateContainers
-    from worker.buildkit.exports import Export
-    from worker.buildkit.progress import StatusBuffer
-    from worker.distribution.progress import ProgressReporter
+    from worker.builder.archives import ArchiveContexts
+    from worker.builder.buildkit.exports import Export
+    from worker.builder.buildkit.progress import StatusBuffer
+    from worker.builder.file_workers import HelperPool
+    from worker.builder.intermediate import IntermediateContainers
+    from worker.images.distribution.progress import ProgressReporter
 
 T = TypeVar("T")
 REMOTE_SESSION = "client-session"  # special value of the `remote` parameter
@@ -83,7 +84,7 @@ def routes(engine: Engine) -> list[web.RouteDef]:
     handlers = _BuildEndpoints(engine, buildkit)
     return [
         web.post("/build", handlers.build),
-        web.post(listing.BUILD_PATH, handlers.build_from_listing),
+        web.post(context_transfer.BUILD_PATH, handlers.build_from_listing),
         web.post("/build/cancel", handlers.cancel),
         web.post("/build/prune", handlers.prune),
         web.post(AGENT, handlers.agents.offer),
@@ -108,7 +109,7 @@ class _BuildEndpoints:
 
     async def build_from_listing(self, request: web.Request) -> web.StreamResponse:
         """Build from a directory that is mirrored here between builds. A 409 response lists the files that the client must upload."""
-        from worker.build.mirrors import ContentsMissing
+        from worker.builder.mirrors import ContentsMissing
 
         try:
             return await self._stream_build(request, self._load_from_listing)
@@ -142,7 +143,7 @@ class _BuildEndpoints:
     async def _run_build(
         self, request: web.Request, wanted: BuildRequest, client: BuildClient, load: ContextLoader
     ) -> AsyncGenerator[bytes, None]:
-        from worker.distribution.progress import stream_progress
+        from worker.images.distribution.progress import stream_progress
 
         async with AsyncExitStack() as stack:
             helpers = await stack.enter_async_context(self._engine.builder.helper_pool())
@@ -177,7 +178,7 @@ class _BuildEndpoints:
         """Return the tracker for intermediate containers, which only classic builder clients expect."""
         if not _is_classic(request):
             return None
-        from worker.build.leftovers import IntermediateContainers
+        from worker.builder.intermediate import IntermediateContainers
 
         every = http.query_bool(request, "forcerm")
         succeeded = not (every or http.query_bool(request, "rm", default=True))
@@ -196,8 +197,8 @@ class _BuildEndpoints:
         self, request: web.Request, wanted: BuildRequest, means: _LoadResources
     ) -> LoadedBuild:
         """Update the mirrored directory from the request and use it as the context. Raises an error that lists any missing files."""
-        from worker.build.contexts import split_leading_dockerfile
-        from worker.build.mirrors import update_mirror
+        from worker.builder.contexts import split_leading_dockerfile
+        from worker.builder.mirrors import update_mirror
 
         if not (name := request.query.get("folder")):
             raise InvalidArgument("the name of the client's folder is missing: give it as folder=…")
@@ -211,8 +212,8 @@ class _BuildEndpoints:
         self, request: web.Request, wanted: BuildRequest, means: _LoadResources
     ) -> LoadedBuild:
         """Fetch or unpack the context and read its Dockerfile."""
-        from worker.build.contexts import fetch_remote, read_dockerfile, receive_context
-        from worker.build.gitclone import clone_source
+        from worker.builder.contexts import fetch_remote, read_dockerfile, receive_context
+        from worker.builder.gitclone import clone_source
 
         remote, folder = request.query.get("remote", ""), means.folder
         name, room = wanted.dockerfile_name, self._engine.images.components.layout.free_bytes()
@@ -228,7 +229,7 @@ class _BuildEndpoints:
 
     @cached_property
     def _archives(self) -> ArchiveContexts:
-        from worker.build.archives import ArchiveContexts
+        from worker.builder.archives import ArchiveContexts
 
         return ArchiveContexts()
 
@@ -242,7 +243,7 @@ class _BuildEndpoints:
         stack: AsyncExitStack,
     ) -> BuildRequest:
         """Return the request with its additional named contexts."""
-        from worker.build.contexts import resolve_named_contexts
+        from worker.builder.contexts import resolve_named_contexts
 
         apart = await stack.enter_async_context(self._engine.builder.workspace())
         room = self._engine.images.components.layout.free_bytes()
@@ -251,9 +252,9 @@ class _BuildEndpoints:
 
     async def _load_from_session(self, wanted: BuildRequest, means: _LoadResources) -> LoadedBuild:
         """Load the context and Dockerfile from the client's BuildKit session."""
-        from worker.buildkit.attributes import FrontendOptions
-        from worker.buildkit.session import BuildSession
-        from worker.buildkit.sources import SourceFetcher
+        from worker.builder.buildkit.attributes import FrontendOptions
+        from worker.builder.buildkit.session import BuildSession
+        from worker.builder.buildkit.sources import SourceFetcher
 
         client, folder, board, helpers, stack = means
         if board is None or not isinstance(client, BuildSession):
@@ -267,7 +268,7 @@ class _BuildEndpoints:
         return await SourceFetcher(client, folder, open_cached_dir, board, helpers, room).load(wishes)
 
     async def prune(self, request: web.Request) -> web.Response:
-        from worker.build.pruning import CACHE_FILTERS
+        from worker.builder.pruning import CACHE_FILTERS
 
         filters = Filters.parse(request.query.get("filters"), (*CACHE_FILTERS, "label", "label!"))
         keep = max(http.query_int(request, name) or 0 for name in ("keep-storage", "reserved-space", "max-used-space"))
@@ -293,8 +294,8 @@ def _parse_exports(request: web.Request) -> Sequence[Export]:
     """Parse the `outputs` parameter. Raises InvalidArgument and Unsupported."""
     if not (outputs := _parse_optional_json(request.query.get("outputs"), list[BuildOutputSpec], [])):
         return ()
-    from worker.buildkit.exports import parse_exporters
-    from worker.buildkit.messages import Typed
+    from worker.builder.buildkit.exports import parse_exporters
+    from worker.builder.buildkit.messages import Typed
 
     return parse_exporters([Typed(type=one.type, attrs=one.attrs) for one in outputs if one.type])
 
@@ -302,7 +303,7 @@ def _parse_exports(request: web.Request) -> Sequence[Export]:
 def _create_trace_state(request: web.Request) -> StatusBuffer | None:
     if not _wants_buildkit_trace(request):
         return None
-    from worker.buildkit.progress import StatusBuffer
+    from worker.builder.buildkit.progress import StatusBuffer
 
     return StatusBuffer()
 
@@ -414,7 +415,7 @@ class _HeaderClient(StaticBuildClient):
         self._agents = agents
 
     async def get_credentials(self, registry: str) -> Any:
-        from worker.distribution.credentials import credentials_from_headers
+        from worker.images.distribution.credentials import credentials_from_headers
 
         return credentials_from_headers(self._request.headers, registry)
 

@@ -8,9 +8,9 @@ from contextlib import asynccontextmanager
 
 from aiohttp import web
 
+from common.aio.rendezvous import OFFER_TIMEOUT, Rendezvous
+from common.aio.timeouts import wait_event
 from common.errors import NotFound, Unavailable
-from common.rendezvous import OFFER_TIMEOUT, Rendezvous
-from common.within import wait_event
 
 UPLOAD_REQUEST = "upload-request"  # value of `remote`, and prefix of the upload's build id
 

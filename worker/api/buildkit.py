@@ -1,4 +1,4 @@
-"""Serves POST /grpc and /session, which upgrade the connection to BuildKit's protocol (worker/buildkit)."""
+"""Serves POST /grpc and /session, which upgrade the connection to BuildKit's protocol (worker/builder/buildkit)."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from aiohttp import web
 
 from common.errors import InvalidArgument
 from worker.api.http import SKIP_AUDIT_KEY, UPGRADE_PRIOR_KNOWLEDGE, HijackedConnection, hijack, take_over_connection
-from worker.buildkit import SESSION_HEADER, SHARED_KEY_HEADER
-from worker.node.node import Engine
+from worker.builder.buildkit import SESSION_HEADER, SHARED_KEY_HEADER
+from worker.host.node import Engine
 
 if TYPE_CHECKING:
-    from worker.build.base import BuildClient
-    from worker.buildkit.exports import Export
-    from worker.buildkit.frontend import BuildKitFrontend
-    from worker.buildkit.progress import StatusBuffer
+    from worker.builder.base import BuildClient
+    from worker.builder.buildkit.exports import Export
+    from worker.builder.buildkit.frontend import BuildKitFrontend
+    from worker.builder.buildkit.progress import StatusBuffer
 
 _GRPC_CONTENT_TYPE = "application/grpc"
 
@@ -31,21 +31,21 @@ class BuildKitEndpoints:
 
     @cached_property
     def frontend(self) -> BuildKitFrontend:
-        from worker.buildkit.frontend import BuildKitFrontend
+        from worker.builder.buildkit.frontend import BuildKitFrontend
 
         return BuildKitFrontend(self._engine.builder, self._engine.builder.cache, platform.node())
 
     async def send_files(self, client: BuildClient, board: StatusBuffer | None, export: Export, image: str) -> None:
         """Send an image's files to the client over its session. Raises InvalidArgument if it has none."""
-        from worker.buildkit.outputs import send_files
-        from worker.buildkit.session import BuildSession
+        from worker.builder.buildkit.outputs import send_files
+        from worker.builder.buildkit.session import BuildSession
 
         if board is None or not isinstance(client, BuildSession):
             raise InvalidArgument("an output of files needs session=ID of a session that is open")
         await send_files(client, board, self._engine.builder, export, image)
 
     async def control(self, request: web.Request) -> web.StreamResponse:
-        from worker.api.exchange import Http2Bridge
+        from worker.api.http2_bridge import Http2Bridge
 
         server, connection = request.protocol._manager, request.transport
         wire = await _upgrade_to_http2(request)

@@ -12,13 +12,25 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from common.reference import parse_reference
-from worker.build.base import BuildEvent, BuildStep, Cached, Done, Failed, Kept, Log, Planned, Started, Transfer, Warned
+from common.text.image_reference import parse_reference
+from worker.builder.base import (
+    BuildEvent,
+    BuildStep,
+    Cached,
+    Done,
+    Failed,
+    Kept,
+    Log,
+    Planned,
+    Started,
+    Transfer,
+    Warned,
+)
 
 if TYPE_CHECKING:
-    from worker.build.leftovers import IntermediateContainers
-    from worker.buildkit.progress import StatusBuffer
-    from worker.distribution.progress import ProgressReporter
+    from worker.builder.buildkit.progress import StatusBuffer
+    from worker.builder.intermediate import IntermediateContainers
+    from worker.images.distribution.progress import ProgressReporter
 
 Message = dict[str, Any]
 _MAX_PENDING_TRACES = 100  # beyond this, only the latest state of each step is kept
@@ -165,14 +177,14 @@ class TraceFormatter:
         self._progress.put({"id": "moby.image.id", "aux": {"ID": image}})
 
     def _flush(self) -> None:
-        from worker.buildkit.protobuf import encode
+        from worker.builder.buildkit.protobuf import encode
 
         while not self._quiet and (response := self._trace_state.pop_updates()) is not None:
             self._progress.put({"id": "moby.buildkit.trace", "aux": base64.b64encode(encode(response)).decode()})
 
 
 class RawEventFormatter:
-    """Sends raw events (worker/build/base.py), with the event name in "type" and output in base64."""
+    """Sends raw events (worker/builder/base.py), with the event name in "type" and output in base64."""
 
     def __init__(self, say: Callable[[Message], None]) -> None:
         self._emit = say

@@ -9,8 +9,10 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from common import http
-from common.checkup import (
+from common.api import http
+from common.errors import Forbidden, NotFound, ShoalError, Unavailable
+from common.identity.client import RequestTimeout
+from common.protocol.checkup import (
     CHECKUP_PATH,
     CLUSTER_CHECKUP_PATH,
     ERROR,
@@ -21,15 +23,13 @@ from common.checkup import (
     network_finding,
     sort_findings,
 )
-from common.checkup import Checkup as Answer
-from common.errors import Forbidden, NotFound, ShoalError, Unavailable
-from common.identity.client import RequestTimeout
-from common.wire import NetworkRequest
-from worker.checkup.checkup import NodeChecker
-from worker.membership.manager import ManagerApi
-from worker.node import host
-from worker.node.node import Engine
-from worker.session.diagnosis import build_doctor_report
+from common.protocol.checkup import Checkup as Answer
+from common.protocol.wire import NetworkRequest
+from worker.agent.diagnosis import build_doctor_report
+from worker.api.diagnostics.runner import NodeChecker
+from worker.host import host
+from worker.host.node import Engine
+from worker.membership.manager_api import ManagerApi
 
 CLUSTER_CHECK_TIMEOUT = 70.0  # seconds; the managers time out a hung node after 60
 

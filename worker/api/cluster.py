@@ -10,18 +10,19 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from common import heldports, http
-from common.caller import FORWARDED_HEADER
+from common.api import http
+from common.api.relay import forwardable_headers, relay_response
+from common.auth.caller import FORWARDED_HEADER
+from common.auth.route_policy import MANAGERS, ROUTE_POLICY, has_route_flag
 from common.compose.names import STACK_LABEL
-from common.logins import REGISTRY_CREDENTIALS_PATH
 from common.model import Deployment
-from common.registry_address import listen_addresses
-from common.relay import forwardable_headers, relay_response
-from common.rights import MANAGERS, ROUTE_POLICY, has_route_flag
-from worker.api.versions.asked import request_version
+from common.net.registry_address import listen_addresses
+from common.protocol import used_ports
+from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
+from worker.api.versions.negotiation import request_version
 from worker.engine.container.container import TASK_LABEL
-from worker.membership.manager import ManagerApi
-from worker.node.node import Engine
+from worker.host.node import Engine
+from worker.membership.manager_api import ManagerApi
 
 _SERVICES_PATH, _STACKS_PATH = "/services/", "/shoal/v1/cluster/stacks"
 _NO_HEADERS: Mapping[str, str] = MappingProxyType({})
@@ -66,7 +67,7 @@ def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
         )
 
     async def deploy(request: web.Request) -> web.StreamResponse:
-        from worker.projects.images import pin_deployment_images
+        from worker.api.projects.images import pin_deployment_images
 
         manager.require_local_manager()
         async with http.while_connected(request):
@@ -100,7 +101,7 @@ def _used_ports_header(engine: Engine) -> dict[str, str]:
         for text, bindings in sandbox.ports.items()
         for binding in bindings or ()
     }
-    return heldports.used_ports_header(
+    return used_ports.used_ports_header(
         containers, [address.port for address in listen_addresses(engine.settings.registry)]
     )
 

@@ -10,8 +10,8 @@ import msgspec
 from aiohttp import web
 
 from common import limits
-from common.http import ERROR_COUNTS
-from worker.api.greeting import ProtocolSniffer
+from common.api.http import ERROR_COUNTS
+from worker.api.protocol_sniffer import ProtocolSniffer
 
 CLOSE_DELAY = 1.0  # seconds
 OVERLOADED_STATUS = 503

@@ -8,11 +8,11 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, defaultdict
 
+from common.api.metrics import MetricsPage
 from common.errors import NotFound
-from common.metrics import MetricsPage
-from common.stats import block_io_bytes
+from common.host.container_stats import block_io_bytes
 from worker.engine.container.container import SERVICE_NAME_LABEL, Container
-from worker.node.node import Engine
+from worker.host.node import Engine
 
 LABELS = ("name", "service")
 _TASK_NAME_LABEL = "com.docker.swarm.task.name"

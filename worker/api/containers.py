@@ -13,10 +13,9 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from common import given
-from common.errors import InvalidArgument, NotFound, Unsupported
-from common.filters import Filters
-from common.http import (
+from common.api import input_limits
+from common.api.filters import Filters
+from common.api.http import (
     empty_response,
     json_response,
     query_bool,
@@ -26,8 +25,8 @@ from common.http import (
     unknown_field_warnings,
     while_connected,
 )
+from common.errors import InvalidArgument, NotFound, Unsupported
 from common.model.container import ContainerConfig, HostConfig, NetworkingConfig
-from worker.api.versions.asked import request_version
 from worker.api.versions.creation import (
     apply_top_level_runtime,
     check_version_support,
@@ -35,12 +34,13 @@ from worker.api.versions.creation import (
     upgrade_host_config,
     upgrade_update_request,
 )
+from worker.api.versions.negotiation import request_version
 from worker.engine.container.record import ContainerState
 from worker.engine.lifecycle.removal import PRUNE_FILTERS
 from worker.engine.lifecycle.update import UpdateRequest
 from worker.engine.views import listing
-from worker.node.host import architecture
-from worker.node.node import Engine
+from worker.host.host import architecture
+from worker.host.node import Engine
 from worker.runtime.oci import available_runtimes
 
 
@@ -84,7 +84,7 @@ class _ContainerEndpoints:
     async def create(self, request: web.Request) -> web.Response:
         _check_platform(request.query.get("platform", ""))
         wanted = await read_json(request, ContainerCreateRequest)
-        given.check_container_input(wanted.env, wanted.labels, wanted.host_config.mounts)
+        input_limits.check_container_input(wanted.env, wanted.labels, wanted.host_config.mounts)
         host = upgrade_host_config(request, wanted.host_config)
         check_version_support(request, host, wanted.networking_config)
         host, lacking = apply_top_level_runtime(

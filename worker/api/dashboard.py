@@ -8,10 +8,11 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from common import caller, http, rights
+from common.api import http
+from common.auth import caller, route_policy
 from common.version import VERSION
-from worker.node import host
-from worker.node.node import Engine
+from worker.host import host
+from worker.host.node import Engine
 
 
 class ComposeTextRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -27,12 +28,17 @@ def routes(engine: Engine) -> list[web.RouteDef]:
 
 async def get_session(_: web.Request) -> web.Response:
     user = caller.current()
-    told = {"name": user.name, "role": user.role, "stacks": user.stacks, "allowed": rights.allowed_routes(user.role)}
+    told = {
+        "name": user.name,
+        "role": user.role,
+        "stacks": user.stacks,
+        "allowed": route_policy.allowed_routes(user.role),
+    }
     return http.json_response({"user": told, "server": host.hostname(), "version": VERSION})
 
 
 async def _parse_project(engine: Engine, request: web.Request) -> web.Response:
-    from worker.projects.file import load_compose_text
+    from worker.api.projects.compose_file import load_compose_text
 
     file = await http.read_json(request, ComposeTextRequest)
     async with http.while_connected(request):

@@ -8,9 +8,9 @@ from typing import Any
 
 from aiohttp import web
 
-from common import http
+from common.api import http
 from common.errors import InvalidArgument
-from worker.node.node import Engine
+from worker.host.node import Engine
 
 _OBJECT_TYPES = ("image", "container", "volume", "build-cache")
 Row = Mapping[str, Any]

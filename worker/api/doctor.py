@@ -8,13 +8,13 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from common import http
-from common.doctor import CLUSTER_DOCTOR_PATH, DOCTOR_PATH, Diagnosis, DiagnosisRequest, UnreachableNode
+from common.api import http
 from common.errors import Forbidden, NotFound, ShoalError, Unavailable
 from common.identity.client import RequestTimeout
-from worker.membership.manager import ManagerApi
-from worker.node import host
-from worker.node.node import Engine
+from common.protocol.doctor import CLUSTER_DOCTOR_PATH, DOCTOR_PATH, Diagnosis, DiagnosisRequest, UnreachableNode
+from worker.host import host
+from worker.host.node import Engine
+from worker.membership.manager_api import ManagerApi
 
 CLUSTER_CHECK_TIMEOUT = 70.0  # seconds; the managers time out a hung node after 60
 

@@ -12,13 +12,13 @@ import aiohttp
 import msgspec
 from aiohttp import web
 
-from common import http
-from common.filters import Filters
-from common.moments import parse_timestamp_ns
-from worker.api.versions.asked import request_version
+from common.api import http
+from common.api.filters import Filters
+from common.api.timestamps import parse_timestamp_ns
+from worker.api.versions.negotiation import request_version
 from worker.api.versions.serving import adapt_response
-from worker.membership.manager import ManagerApi
-from worker.node.events import EngineEvent, EventBus
+from worker.host.events import EngineEvent, EventBus
+from worker.membership.manager_api import ManagerApi
 
 _RECONNECT_DELAY = 0.05  # seconds before reconnecting to the manager
 _MANAGER_POLL_INTERVAL = 1.0  # seconds between checks on a node without a manager

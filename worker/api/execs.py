@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 from aiohttp import web
 
+from common.api.http import empty_response, json_response, read_json
 from common.errors import NotFound, ShoalError
-from common.http import empty_response, json_response, read_json
 from common.model.base import EngineSpec
 from worker.api.attachment import (
     DEFAULT_DETACH_KEYS,
@@ -20,9 +20,9 @@ from worker.api.attachment import (
 )
 from worker.api.http import hijack, stream_content_type
 from worker.api.streams import WebSocketClient, parse_console_size, socket_fd
-from worker.engine.bundle.execspec import ExecRequest
+from worker.engine.bundle.exec_spec import ExecRequest
 from worker.engine.lifecycle.execs import ExecInstance, ExecManager
-from worker.node.node import Engine
+from worker.host.node import Engine
 
 
 class _ExecStartRequest(EngineSpec, frozen=True, kw_only=True):

@@ -10,7 +10,7 @@ import termios
 
 from aiohttp import web
 
-from worker.api.versions.asked import MAX_API_VERSION, request_version
+from worker.api.versions.negotiation import MAX_API_VERSION, request_version
 
 RAW_STREAM_TYPE = "application/vnd.docker.raw-stream"
 MULTIPLEXED_STREAM_TYPE = "application/vnd.docker.multiplexed-stream"
@@ -131,7 +131,7 @@ def take_over_connection(request: web.Request) -> HijackedConnection:
     if transport is None:
         raise ConnectionResetError("the client is gone")
     assert isinstance(transport, asyncio.Transport)
-    # Bytes received after the request, which aiohttp has no public API for. worker/api/greeting.py also puts data here.
+    # Bytes received after the request, which aiohttp has no public API for. worker/api/protocol_sniffer.py also puts data here.
     early = protocol._message_tail
     protocol._message_tail = b""
     protocol.close()

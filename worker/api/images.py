@@ -7,24 +7,24 @@ from contextlib import aclosing, suppress
 
 from aiohttp import web
 
-from common import http
+from common.api import http
+from common.api.filters import Filters
 from common.errors import InvalidArgument
-from common.filters import Filters
 from common.masking import mask_credentials
 from common.model.container import ContainerConfig
-from common.reference import Reference, parse_reference
+from common.text.image_reference import Reference, parse_reference
 from worker.api.registries import check_platform, json_line, pull_image, requested_platforms, with_error_line
 from worker.api.uploads import stream_request_body
-from worker.build.changes import apply_changes
-from worker.distribution.platforms import matches_any_platform, parse_platform
-from worker.distribution.progress import progress_message
+from worker.builder.changes import apply_changes
+from worker.host.node import Engine
+from worker.host.url_fetch import fetch_url
 from worker.images.catalog import StoredImage
 from worker.images.config import ImageConfig
-from worker.images.loading import LoadedImage, LoadProgress
-from worker.images.saving import SaveSelection, save_images
+from worker.images.distribution.platforms import matches_any_platform, parse_platform
+from worker.images.distribution.progress import progress_message
+from worker.images.load_archive import LoadedImage, LoadProgress
+from worker.images.save_archive import SaveSelection, save_images
 from worker.images.views import LIST_FILTERS, PRUNE_FILTERS
-from worker.node.node import Engine
-from worker.node.web import fetch_url
 
 _CHUNK_SIZE = 1 << 18
 

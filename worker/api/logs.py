@@ -9,13 +9,13 @@ from urllib.parse import quote_plus
 
 from aiohttp import web
 
+from common.api.http import query_bool, stream_response
+from common.api.timestamps import parse_timestamp_ns
 from common.errors import InvalidArgument, Unsupported
-from common.http import query_bool, stream_response
-from common.moments import parse_timestamp_ns
 from worker.api.http import stream_content_type
 from worker.engine.container.container import Container
-from worker.engine.spec.logconfig import is_log_readable, log_attributes, log_tag
-from worker.node.node import Engine
+from worker.engine.spec.log_config import is_log_readable, log_attributes, log_tag
+from worker.host.node import Engine
 from worker.runtime.base import LogLine
 
 _NANOS_PER_SECOND = 1_000_000_000

@@ -12,15 +12,15 @@ from collections.abc import Callable
 
 from aiohttp import web
 
+from common.api.http import ERROR_COUNTS
+from common.api.metrics import CONTENT_TYPE, MetricsPage
 from common.errors import ShoalError
-from common.http import ERROR_COUNTS
-from common.metrics import CONTENT_TYPE, MetricsPage
+from worker.agent.metrics import SessionMetrics
 from worker.api import container_metrics, web_metrics
-from worker.membership.manager import ManagerApi
+from worker.host.node import Engine
+from worker.membership.manager_api import ManagerApi
 from worker.membership.membership import Membership
-from worker.membership.own_certificates import collect_node_certificates, load_server_certificate
-from worker.node.node import Engine
-from worker.session.measures import SessionMetrics
+from worker.membership.node_certificates import collect_node_certificates, load_server_certificate
 
 MANAGER_METRICS_PATH = "/shoal/v1/metrics"
 # Always reported, even at zero, because alerts do not fire on missing series.

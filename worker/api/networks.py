@@ -14,23 +14,28 @@ import msgspec
 from aiohttp import web
 from msgspec import UNSET
 
-from common import caller
-from common.caller import DEPLOY
+from common.api.filters import Filters
+from common.api.http import empty_response, json_response, read_json, unknown_field_warnings
+from common.api.network_filters import BUILTIN_NETWORKS, NETWORK_FILTERS, PRUNE_FILTERS, matches_network_filters
+from common.api.timestamps import parse_datetime
+from common.auth import caller
+from common.auth.caller import DEPLOY
 from common.errors import Forbidden, NotFound, Unavailable
-from common.filters import Filters
-from common.http import empty_response, json_response, read_json, unknown_field_warnings
 from common.model import NetworkInspect, NetworkSpec
 from common.model.base import EngineSpec
 from common.model.container import EndpointSettings
-from common.moments import parse_datetime
-from common.networkfilters import BUILTIN_NETWORKS, NETWORK_FILTERS, PRUNE_FILTERS, matches_network_filters
-from common.places import NETWORK_LOOKUP_PATH, NetworkLookupRequest, NetworkLookupResponse, not_attachable_error
+from common.protocol.attachment_api import (
+    NETWORK_LOOKUP_PATH,
+    NetworkLookupRequest,
+    NetworkLookupResponse,
+    not_attachable_error,
+)
 from worker.api.cluster import forward_to_manager
-from worker.api.confined import visible_service_ids
-from worker.api.versions.asked import request_version
+from worker.api.deploy_access import visible_service_ids
+from worker.api.versions.negotiation import request_version
 from worker.engine.container.container import SERVICE_LABEL
-from worker.membership.manager import ManagerApi
-from worker.node.node import Engine
+from worker.host.node import Engine
+from worker.membership.manager_api import ManagerApi
 
 
 class ConnectRequest(EngineSpec, frozen=True, kw_only=True):

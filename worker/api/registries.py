@@ -10,17 +10,17 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from common import http
+from common.api import http
+from common.api.filters import Filters
+from common.api.parse import parse_json
 from common.errors import InvalidArgument, NotFound, ShoalError
-from common.filters import Filters
-from common.logins import REGISTRY_CREDENTIALS_PATH
-from common.parse import parse_json
-from common.reference import Reference, parse_reference
-from worker.distribution.platforms import Platform, matches_any_platform, platform_of
+from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
+from common.text.image_reference import Reference, parse_reference
+from worker.host.node import Engine
 from worker.images.catalog import StoredImage
+from worker.images.distribution.platforms import Platform, matches_any_platform, platform_of
 from worker.images.layout import translate_disk_full
-from worker.membership.manager import ManagerApi
-from worker.node.node import Engine
+from worker.membership.manager_api import ManagerApi
 
 
 def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
@@ -40,7 +40,7 @@ class _DistributionEndpoints:
 
     async def push(self, request: web.Request) -> web.StreamResponse:
         """Push one tag, or all tags of the repository if none is given."""
-        from worker.distribution.credentials import credentials_from_headers
+        from worker.images.distribution.credentials import credentials_from_headers
 
         reference = _parse_name_and_tag(request.match_info["name"], request.query.get("tag", ""))
         credentials = credentials_from_headers(request.headers, reference.domain)
@@ -49,7 +49,7 @@ class _DistributionEndpoints:
 
     async def describe(self, request: web.Request) -> web.Response:
         """Describe an image for a service, trying the client's credentials and then, on a manager, the cluster's."""
-        from worker.distribution.credentials import AUTH_HEADER, credentials_from_headers, try_credentials
+        from worker.images.distribution.credentials import AUTH_HEADER, credentials_from_headers, try_credentials
 
         reference = parse_reference(request.match_info["name"])
         kept = (await self.manager.get(REGISTRY_CREDENTIALS_PATH, {})).get(reference.domain, "")
@@ -61,8 +61,8 @@ class _DistributionEndpoints:
         )
 
     async def search(self, request: web.Request) -> web.Response:
-        from worker.distribution.credentials import credentials_from_headers
-        from worker.distribution.search import SEARCH_FILTERS
+        from worker.images.distribution.credentials import credentials_from_headers
+        from worker.images.distribution.search import SEARCH_FILTERS
 
         term = request.query.get("term", "")
         if not term:
@@ -75,7 +75,7 @@ class _DistributionEndpoints:
 
 async def pull_image(engine: Engine, request: web.Request) -> web.StreamResponse:
     """Serve POST /images/create?fromImage=…. Without a tag or digest, pull all tags of the repository."""
-    from worker.distribution.credentials import credentials_from_headers
+    from worker.images.distribution.credentials import credentials_from_headers
 
     reference = _parse_name_and_tag(request.query["fromImage"], request.query.get("tag", ""))
     credentials = credentials_from_headers(request.headers, reference.domain)

@@ -8,7 +8,7 @@ import msgspec
 
 from common.errors import Unavailable
 from common.identity.client import RequestTimeout
-from worker.membership.manager import ManagerApi
+from worker.membership.manager_api import ManagerApi
 from worker.membership.membership import Membership
 
 LEADER_WAIT_TIMEOUT = 6.0  # seconds; long enough for a leader election

@@ -18,15 +18,16 @@ import structlog
 from aiohttp import web
 from aiohttp.typedefs import Middleware
 
-from common import dashboard, http, unauthenticated, webpages
+from common.api import http, unauthenticated
 from common.errors import Conflict, Unauthorized, Unavailable
 from common.settings import Settings, group_id
 from common.version import VERSION as PACKAGE_VERSION
+from common.web import dashboard, origin_checks
 from worker.api.audit import AuditLog
+from worker.api.auth import authenticate_local
 from worker.api.connections import ConnectionLimitRunner
-from worker.api.roles import authenticate_local
 from worker.api.tls import ApiTls
-from worker.api.versions.asked import MAX_API_VERSION
+from worker.api.versions.negotiation import MAX_API_VERSION
 from worker.api.versions.paths import VersionPrefixResource
 from worker.api.versions.serving import versioned_handler
 
@@ -49,7 +50,7 @@ def create_api_app(
     if page is not None:
         app.middlewares.append(page)
         app.on_response_prepare.append(dashboard.add_security_headers)
-    app.middlewares.extend([webpages.reject_cross_origin, check, unauthenticated.keep_open])
+    app.middlewares.extend([origin_checks.reject_cross_origin, check, unauthenticated.keep_open])
     if audit is not None:
         app.middlewares.insert(0, audit.record_request)
     for route in routes:

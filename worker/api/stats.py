@@ -11,12 +11,12 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from common import caller
-from common.caller import ADMIN
+from common.api.http import json_response, query_bool, stream_response
+from common.auth import caller
+from common.auth.caller import ADMIN
 from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError
-from common.http import json_response, query_bool, stream_response
 from worker.engine.container.container import Container
-from worker.node.node import Engine
+from worker.host.node import Engine
 from worker.runtime.process import run_process
 
 SAMPLE_INTERVAL = 1.0  # seconds

@@ -9,14 +9,14 @@ from dataclasses import dataclass
 
 from aiohttp import WSMsgType, web
 
+from common.api.http import empty_response, query_bool
 from common.errors import Conflict, InvalidArgument, ShoalError
-from common.http import empty_response, query_bool
 from worker.api import logs, stats
 from worker.api.attachment import DEFAULT_DETACH_KEYS, Attachment, AttachOptions, AttachOutcome, parse_detach_keys
 from worker.api.http import HijackedConnection, hijack, stream_content_type
-from worker.api.versions.asked import request_version
+from worker.api.versions.negotiation import request_version
 from worker.engine.container.container import Container
-from worker.node.node import Engine
+from worker.host.node import Engine
 from worker.runtime.base import StdioStreams
 
 

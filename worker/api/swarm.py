@@ -6,7 +6,7 @@ from typing import Any
 
 from aiohttp import web
 
-from common import http
+from common.api import http
 from common.model.base import Spec
 from worker.membership.lifecycle import SwarmLifecycle
 

@@ -9,15 +9,15 @@ from typing import Any
 
 from aiohttp import web
 
-from common import http
+from common.api import http
 from common.version import ENGINE_VERSION, VERSION
 from worker.api import diskusage
 from worker.api.events import EventEndpoints
-from worker.api.versions.asked import MAX_API_VERSION, MIN_API_VERSION
-from worker.membership.manager import SWARM_INFO_PATH, ManagerApi
+from worker.api.versions.negotiation import MAX_API_VERSION, MIN_API_VERSION
+from worker.host import host
+from worker.host.node import Engine
+from worker.membership.manager_api import SWARM_INFO_PATH, ManagerApi
 from worker.membership.membership import Membership
-from worker.node import host
-from worker.node.node import Engine
 
 _PING_HEADERS = {"Cache-Control": "no-cache, no-store, must-revalidate", "Pragma": "no-cache", "Builder-Version": "2"}
 
@@ -114,8 +114,8 @@ class SystemEndpoints:
         return known | told | ({"Error": known["Error"]} if known["Error"] else {})
 
     async def auth(self, request: web.Request) -> web.Response:
-        from worker.distribution import login
-        from worker.distribution.credentials import Credentials
+        from worker.images.distribution import login
+        from worker.images.distribution.credentials import Credentials
 
         account = await http.read_json(request, Credentials)
         token = await login.verify_login(account, self._engine.settings)

@@ -14,18 +14,18 @@ import time
 import msgspec
 import structlog
 
-from common import users
 from common.errors import InvalidArgument, ShoalError
+from common.fs.textfiles import read_text
 from common.identity.certificate import Certificate, certificate_digest, parse_pem_bundle
 from common.identity.csr import generate_key_and_csr
 from common.identity.identity import Identity
 from common.identity.tls import load_tls_material
+from common.protocol import users_api
 from common.settings import Settings
-from common.textfiles import read_text
-from worker.membership.manager import ManagerApi
+from worker.host import host
+from worker.membership.address_check import list_host_addresses
+from worker.membership.manager_api import ManagerApi
 from worker.membership.membership import Membership
-from worker.membership.whereabouts import list_host_addresses
-from worker.node import host
 
 CERTIFICATE_CHECK_INTERVAL = 30.0  # seconds between checks that it covers the host's addresses
 RETRY_DELAY = 1.0  # seconds before retrying an unavailable manager
@@ -101,7 +101,7 @@ class ApiTls:
         try:
             key, csr = await asyncio.to_thread(generate_key_and_csr)
             answer = await self._manager.call(
-                "POST", users.SERVER_CERTIFICATE_PATH, users.ServerCertificateRequest(csr, names)
+                "POST", users_api.SERVER_CERTIFICATE_PATH, users_api.ServerCertificateRequest(csr, names)
             )
         except ShoalError as error:
             log.warning("the API has no certificate of the cluster yet, trying again", reason=error.message)

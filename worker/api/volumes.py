@@ -8,15 +8,17 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from common import http, limits, volume_references
+from common import limits
+from common.api import http
+from common.api.filters import Filters
 from common.compose.names import STACK_LABEL
 from common.errors import Forbidden, NotFound, Unavailable, Unsupported
-from common.filters import Filters
 from common.model.base import EngineSpec
-from common.volume_references import ReferenceQuery, VolumeCandidate
-from worker.membership.manager import ManagerApi
-from worker.node.node import Engine
-from worker.session.keeping import SLOT_LABEL, VERSION_LABEL
+from common.protocol import volume_references
+from common.protocol.volume_references import ReferenceQuery, VolumeCandidate
+from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
+from worker.host.node import Engine
+from worker.membership.manager_api import ManagerApi
 from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
 
 _LIST_FILTERS = ("name", "label", "label!", "dangling", "driver")

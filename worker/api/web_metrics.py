@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from common.metrics import MetricsPage
-from worker.engine.answered import collect_http_stats
-from worker.node.node import Engine
+from common.api.metrics import MetricsPage
+from worker.engine.http_stats import collect_http_stats
+from worker.host.node import Engine
 
 
 async def collect_web_metrics(engine: Engine) -> MetricsPage:

@@ -12,18 +12,18 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from common.api.filters import Filters
 from common.errors import InvalidArgument
-from common.filters import Filters
 from common.model.container import ContainerConfig, EndpointSettings, HostConfig, NetworkingConfig
 from common.model.shared import Mount
 from common.settings import Settings
 from worker.engine.container.background import BackgroundTasks
 from worker.engine.container.container import Container
-from worker.engine.container.disk import ContainerStore
+from worker.engine.container.deps import ContainerDeps
 from worker.engine.container.index import ContainerIndex
-from worker.engine.container.parts import ContainerDeps
 from worker.engine.container.record import ContainerState
-from worker.engine.lifecycle import attaching, creation, removal, running, stopping, update
+from worker.engine.container.store import ContainerStore
+from worker.engine.lifecycle import creation, network_connect, removal, running, stopping, update
 from worker.engine.lifecycle.recovery import recover_containers
 from worker.engine.lifecycle.running import StopHook
 from worker.engine.lifecycle.update import UpdateRequest
@@ -31,10 +31,10 @@ from worker.engine.spec import links
 from worker.engine.spec.mounts import InheritedStorage
 from worker.engine.views import listing
 from worker.engine.views.inspect import inspect_container
+from worker.host.events import EventBus
+from worker.host.userns import UserNamespace
 from worker.images.base import ImageStore
 from worker.network.base import Networks
-from worker.node.events import EventBus
-from worker.node.users import UserNamespace
 from worker.runtime.base import LogReader
 from worker.volumes.base import Volumes
 
@@ -203,10 +203,10 @@ class Containers:
         return await removal.prune(self._deps, self.list(), filters)
 
     async def connect(self, ref: str, network: str, settings: EndpointSettings) -> None:
-        await attaching.connect(self._deps, self.get(ref), network, settings)
+        await network_connect.connect(self._deps, self.get(ref), network, settings)
 
     async def disconnect(self, ref: str, network: str, *, force: bool = False) -> None:
-        await attaching.disconnect(self._deps, self.get(ref), network, force=force)
+        await network_connect.disconnect(self._deps, self.get(ref), network, force=force)
 
     def logs(self, ref: str) -> LogReader:
         """Return a log reader that follows across restarts, unlike `docker logs`, which ends with the run."""

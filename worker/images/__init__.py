@@ -5,5 +5,5 @@ container's root file system is an overlayfs mount of a writable layer on top of
 together and implements the `ImageStore` protocol; worker/images/layout.py describes the files on disk.
 
 Blobs and layers are deleted only by the garbage collector, and operations in progress pin what they need. Archives are untrusted,
-so they are unpacked in child processes (worker/images/child.py). Pulling and pushing are in worker/distribution.
+so they are unpacked in child processes (worker/images/child.py). Pulling and pushing are in worker/images/distribution.
 """

@@ -14,11 +14,11 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from common.durable import sync_directory, write_file
+from common.fs.durable import sync_directory, write_file
+from worker.host.locks import KeyedLocks
 from worker.images.config import digest_of
 from worker.images.layout import StorageLayout, translate_disk_full
 from worker.images.pins import PinSet
-from worker.node.locks import KeyedLocks
 
 PUBLIC_MODE_BITS, CACHED_MODE_BIT = stat.S_IRGRP | stat.S_IROTH, stat.S_ISVTX
 

@@ -8,10 +8,10 @@ from datetime import datetime
 
 import msgspec
 
-from common.durable import write_file
 from common.errors import Conflict, NotFound
+from common.fs.durable import write_file
 from common.model.container import ContainerConfig
-from common.reference import Reference, parse_reference
+from common.text.image_reference import Reference, parse_reference
 from worker.images.base import Image
 from worker.images.config import ImageConfig, Manifest, now, parse_config, parse_manifest
 from worker.images.layers import LayerStore, chain_ids

@@ -21,9 +21,9 @@ from pathlib import Path
 from typing import Any
 
 from common.errors import InvalidArgument, ShoalError
-from worker.images import containerpath, members
+from worker.images import archive_split, containerpath
 from worker.images.frames import FrameEncoder, decode_frames
-from worker.images.layerwork import (
+from worker.images.layer_io import (
     extract_tar,
     read_chunks,
     read_growing_file,
@@ -32,8 +32,8 @@ from worker.images.layerwork import (
     unpack_layer,
 )
 from worker.images.rootview import open_container_root
-from worker.images.tar.applier import ExtractOptions
 from worker.images.tar.compression import CHUNK_SIZE, decompress
+from worker.images.tar.extractor import ExtractOptions
 from worker.images.tar.packer import TarPacker, assemble_archive
 from worker.images.tar.tarread import TarSource
 from worker.runtime.syscalls import die_with_parent
@@ -64,7 +64,7 @@ def _commit_layer(job: Job) -> Any:
 
 
 def _split_archive(job: Job) -> Any:
-    return members.split_archive(read_chunks(_STDIN), Path(job["folder"]), job["max_bytes"])
+    return archive_split.split_archive(read_chunks(_STDIN), Path(job["folder"]), job["max_bytes"])
 
 
 def _copy_directory(job: Job) -> Any:

@@ -14,7 +14,7 @@ from shutil import rmtree
 from typing import Any
 
 from common.errors import InvalidArgument, NotFound
-from worker.images.tar.applier import ExtractOptions, TarExtractor
+from worker.images.tar.extractor import ExtractOptions, TarExtractor
 from worker.images.tar.packer import TarChunk, TarPacker, assemble_archive
 from worker.images.tar.tarread import TarSource
 from worker.runtime.syscalls import open_in_root

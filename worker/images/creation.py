@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from common.model.container import ContainerConfig
+from worker.host import host
 from worker.images.catalog import CommitSource, StoredImage
+from worker.images.components import ImageComponents
 from worker.images.config import HistoryEntry, ImageConfig, RootFS, encode_config, now, strip_container_fields
-from worker.images.parts import ImageComponents
 from worker.images.pins import PinSet
-from worker.node import host
 
 
 async def import_tar(

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from common.durable import write_file
+from common.fs.durable import write_file
 from worker.images.blobs import CACHED_MODE_BIT
 from worker.images.catalog import ImageCatalog
 from worker.images.layers import LayerStore

@@ -15,11 +15,11 @@ from typing import Any
 
 import msgspec
 
-from common.durable import sync_directory, write_file
 from common.errors import InvalidArgument
+from common.fs.durable import sync_directory, write_file
 from worker.images.erofs import FORMAT_FILES
 from worker.images.jobs import JobInput, run_job
-from worker.images.layerwork import GZIP_LAYER
+from worker.images.layer_io import GZIP_LAYER
 from worker.images.layout import StorageLayout, remove_tree, translate_disk_full
 from worker.images.pins import PinSet
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from worker.images.catalog import StoredImage
-from worker.images.parts import ImageComponents
+from worker.images.components import ImageComponents
 
 
 def manifest_descriptor(parts: ImageComponents, stored: StoredImage) -> dict[str, Any]:

@@ -17,7 +17,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from common.errors import InvalidArgument
-from worker.node.users import UserNamespace
+from worker.host.userns import UserNamespace
 from worker.runtime.selinux import context_mount_option
 from worker.runtime.syscalls import (
     CLONE_FS,

@@ -6,9 +6,9 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
 
 from common.errors import Conflict
-from common.reference import Reference, parse_reference
+from common.text.image_reference import Reference, parse_reference
 from worker.images.catalog import StoredImage
-from worker.images.parts import ImageComponents
+from worker.images.components import ImageComponents
 
 EventCallback = Callable[[str, str, str], None]  # action, image id, name
 

@@ -16,15 +16,15 @@ from pathlib import Path
 
 import msgspec
 
-from common.durable import sync_directory, write_file, write_in_place
 from common.errors import NotFound
+from common.fs.durable import sync_directory, write_file, write_in_place
+from worker.host.locks import KeyedLocks
+from worker.host.userns import UserNamespace
 from worker.images.catalog import StoredImage
+from worker.images.erofs_mounts import ErofsMounts
 from worker.images.layers import LayerStore
 from worker.images.layout import StorageLayout, remove_tree, translate_disk_full
-from worker.images.mounted import ErofsMounts
 from worker.images.overlay import LayerMounter, mounts_below
-from worker.node.locks import KeyedLocks
-from worker.node.users import UserNamespace
 
 INIT_LINK = "init"
 _RECORD_FILE = "rootfs.json"

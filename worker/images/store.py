@@ -1,6 +1,6 @@
 """Implements the `ImageStore` protocol for one node.
 
-This module only wires the components together and publishes events. Pulling and pushing are in worker/distribution.
+This module only wires the components together and publishes events. Pulling and pushing are in worker/images/distribution.
 """
 
 from __future__ import annotations
@@ -12,27 +12,27 @@ from pathlib import Path
 from typing import Any
 
 from common.model.container import ContainerConfig
-from common.reference import Reference, parse_reference
 from common.settings import Settings
-from worker.images import creation, differences
+from common.text.image_reference import Reference, parse_reference
+from worker.host.events import EventBus
+from worker.host.userns import UserNamespace, user_namespace_path
+from worker.images import creation, diff
 from worker.images.base import FileChange, Image
 from worker.images.blobs import BlobStore
 from worker.images.catalog import ImageCatalog, StoredImage
+from worker.images.components import ImageComponents
 from worker.images.config import ImageConfig
-from worker.images.forms import choose_layer_format
 from worker.images.garbage import GarbageCollector
 from worker.images.initlayer import check_storage, make_init_layer
 from worker.images.jobs import stream_job
+from worker.images.layer_format import choose_layer_format
 from worker.images.layers import LayerStore
 from worker.images.layout import StorageLayout
-from worker.images.loading import ImageLoader, LoadedImage, LoadProgress
-from worker.images.parts import ImageComponents
+from worker.images.load_archive import ImageLoader, LoadedImage, LoadProgress
 from worker.images.pins import PinRegistry
 from worker.images.removal import ImageRemover
 from worker.images.rootfs import RootfsManager
 from worker.images.views import ImageViews
-from worker.node.events import EventBus
-from worker.node.users import UserNamespace, user_namespace_path
 
 
 class LocalImages:
@@ -103,16 +103,14 @@ class LocalImages:
 
     async def changes(self, container_id: str) -> Sequence[FileChange]:
         async with self.components.roots.lower_dirs(container_id) as lowers:
-            return await asyncio.to_thread(
-                differences.list_changes, self.components.roots.upper_dir(container_id), lowers
-            )
+            return await asyncio.to_thread(diff.list_changes, self.components.roots.upper_dir(container_id), lowers)
 
     def overlay_dirs(self, container_id: str) -> dict[str, str]:
         return self.components.roots.overlay_dirs(container_id)
 
     async def usage(self, container_id: str) -> tuple[int, int]:
         record = self.components.roots.record(container_id)
-        own = await asyncio.to_thread(differences.disk_usage, self.components.roots.upper_dir(container_id))
+        own = await asyncio.to_thread(diff.disk_usage, self.components.roots.upper_dir(container_id))
         return own, own + sum(self.components.layers.get(chain).size for chain in record.chains)
 
     async def commit(

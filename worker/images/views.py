@@ -8,13 +8,13 @@ from datetime import UTC, datetime
 from fnmatch import fnmatchcase
 from typing import Any
 
-from common.filters import Filters
-from common.moments import parse_datetime
-from common.reference import Reference
+from common.api.filters import Filters
+from common.api.timestamps import parse_datetime
+from common.text.image_reference import Reference
 from worker.images import manifests
 from worker.images.catalog import StoredImage
+from worker.images.components import ImageComponents
 from worker.images.config import HistoryEntry, image_fields
-from worker.images.parts import ImageComponents
 
 LIST_FILTERS = ("before", "dangling", "label", "label!", "reference", "since", "until")
 PRUNE_FILTERS = ("dangling", "label", "label!", "until")

@@ -9,7 +9,7 @@ from ipaddress import ip_address
 
 import msgspec
 
-from common import http
+from common.api import http
 from common.errors import InvalidArgument, Unavailable
 
 DEFAULT_MANAGER_PORT = 2377

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from common.identity import Identity
-from common.identity.start import ManagerStart
+from common.identity.manager_start import ManagerStart
 
 
 class ManagerProcess(Protocol):

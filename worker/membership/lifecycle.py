@@ -13,20 +13,20 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from common import backup
 from common.errors import Conflict, InvalidArgument, NotAcceptable, ShoalError, Unavailable
 from common.identity import Identity, Keys
 from common.identity.csr import generate_key_and_csr
 from common.identity.identity import new_key, standalone_identity
 from common.identity.requests import CertificateResponse, JoinRequest
-from common.model.beyond import SUPPORTED_FEATURES
+from common.model.feature_gates import SUPPORTED_FEATURES
+from common.protocol import cluster_backup
 from common.settings import Settings
+from worker.host import host
 from worker.membership import addresses, certificates
+from worker.membership.address_check import list_host_addresses
 from worker.membership.addresses import NodeAddresses
-from worker.membership.manager import ManagerApi
+from worker.membership.manager_api import ManagerApi
 from worker.membership.membership import Membership
-from worker.membership.whereabouts import list_host_addresses
-from worker.node import host
 
 JOIN_TIMEOUT = 20.0  # seconds; the join then continues in the background, as in Docker
 MANAGER_START_TIMEOUT = 30.0  # seconds
@@ -179,14 +179,16 @@ class SwarmLifecycle:
         async with self._membership.transition_lock:
             if not self._membership.is_standalone:
                 raise Unavailable(ALREADY_IN_SWARM)
-            backup.read_backup_header(data)
+            cluster_backup.read_backup_header(data)
             await self._require_no_user_objects("restoring")
             where = await self._resolve_addresses(listen, advertise, data_path)
             await self._require_port_free(where)
             key, csr = await asyncio.to_thread(generate_key_and_csr)
             keys = Keys(log=new_key())
-            order = backup.PrepareRestoreRequest(address=where.advertise, csr=csr, log_key=keys.log, backup=data)
-            asked = await self._manager.call("POST", backup.RESTORE_PATH, msgspec.msgpack.encode(order))
+            order = cluster_backup.PrepareRestoreRequest(
+                address=where.advertise, csr=csr, log_key=keys.log, backup=data
+            )
+            asked = await self._manager.call("POST", cluster_backup.RESTORE_PATH, msgspec.msgpack.encode(order))
             answer = msgspec.json.decode(asked, type=CertificateResponse)
             now = self._membership.identity
             placed = replace(certificates.with_addresses(now, where), keys=keys)

@@ -1,7 +1,7 @@
 """Owns this node's identity: it is the only writer, and notifies other components when the identity changes.
 
 It handles certificate renewal, promotion and demotion by the managers, autolock, and changes of the host's address
-(worker/membership/whereabouts.py). Joining and leaving are in worker/membership/lifecycle.py, which calls `switch_identity`.
+(worker/membership/address_check.py). Joining and leaving are in worker/membership/lifecycle.py, which calls `switch_identity`.
 """
 
 from __future__ import annotations
@@ -18,28 +18,30 @@ import aiohttp
 import structlog
 from msgspec.structs import replace
 
-from common import wire
-from common.backoff import Backoff
+from common.aio.backoff import Backoff
+from common.aio.timeouts import wait_wall_clock
 from common.errors import ShoalError, Unavailable
 from common.identity import Identity, IdentityFile, requests
-from common.identity.start import ManagerStart
+from common.identity.manager_start import ManagerStart
 from common.identity.tls import Tls
 from common.identity.trust import tls_info
 from common.log import set_log_node
 from common.model.node import TLSInfo
+from common.protocol import wire
 from common.settings import Settings
-from common.within import wait_wall_clock
-from worker.membership import certificates, whereabouts
+from worker.membership import address_check, certificates
+from worker.membership.address_check import list_host_addresses
 from worker.membership.base import ManagerProcess
 from worker.membership.stand_in import StandInCertificate, StandInFile
-from worker.membership.whereabouts import list_host_addresses
 
 log = structlog.get_logger()
 RENEWAL_BACKOFF = (0.2, 60.0)  # initial and maximum seconds between renewal attempts
 MIN_RENEWAL_INTERVAL = 10.0  # seconds, if the CA issues certificates that are already due for renewal
 ADDRESS_POLL_INTERVAL = 2.0  # seconds
 MANAGER_STATE_DIRS = ("raft", "usage")  # directories under the root that belong to one cluster's manager
-STORE_LOCATION_FILE = "swarm/store"  # records where the cluster state was migrated (manager/migration/places.py)
+STORE_LOCATION_FILE = (
+    "swarm/store"  # records where the cluster state was migrated (manager/recovery/migration/store_location.py)
+)
 
 
 class Membership:
@@ -284,9 +286,9 @@ class Membership:
             return
         client = self._tls.client
         interfaces = await asyncio.to_thread(list_host_addresses, self._settings.bridge_name)
-        holder = partial(whereabouts.probe_manager_id, context=client)
-        found = await whereabouts.check_advertised_address(
-            self._identity, interfaces, holder, whereabouts.find_source_address
+        holder = partial(address_check.probe_manager_id, context=client)
+        found = await address_check.check_advertised_address(
+            self._identity, interfaces, holder, address_check.find_source_address
         )
         if found.trouble and found.trouble != self._address_error:
             log.error("the other nodes look for this node at another address", reason=found.trouble)

@@ -1,7 +1,7 @@
 """Stores the stand-in, a second certificate with which a locked manager node keeps operating as a worker.
 
 It is kept in the state directory, which is in memory. Like the node's containers, it survives a daemon restart but not a reboot.
-Managers accept it for a session and little else (manager/ca/guard.py).
+Managers accept it for a session and little else (manager/auth/ca/authorizer.py).
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from common.durable import write_file
+from common.fs.durable import write_file
 from common.identity import Identity, Keys
 
 

@@ -12,12 +12,12 @@ from typing import Protocol
 
 import msgspec
 
-from common.doctor import Difference
 from common.model import Network, NetworkInspect, NetworkSpec, WireGuard
 from common.model.container import EndpointSettings, PortBinding
-from common.places import AttachResponse
-from common.wire import Peer, ServiceEndpoint
-from worker.web.plan import ProxyInputs
+from common.protocol.attachment_api import AttachResponse
+from common.protocol.doctor import Difference
+from common.protocol.wire import Peer, ServiceEndpoint
+from worker.proxy.plan import ProxyInputs
 
 
 class Attachment(msgspec.Struct, frozen=True, kw_only=True):

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from common.doctor import Difference
+from common.protocol.doctor import Difference
 
 PRESENT = ""  # the state of a resource that only has to exist
 

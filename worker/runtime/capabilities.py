@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
 
-from common.capabilities import DEFAULT_CAPABILITIES
 from common.errors import InvalidArgument
+from common.host.capabilities import DEFAULT_CAPABILITIES
 
 # In kernel order: a capability's index is its number.
 _CAPABILITY_NAMES = (

@@ -8,7 +8,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from common.stats import block_io_bytes, memory_working_set
+from common.host.container_stats import block_io_bytes, memory_working_set
 from worker.runtime.base import ResourceUsage
 from worker.runtime.cgroups import Cgroup, read_cgroup_file, read_cgroup_int, read_flat_keyed
 

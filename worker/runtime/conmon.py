@@ -18,12 +18,12 @@ from worker.runtime.base import ExecSpec, ExitStatus, LaunchSpec, ResourceUsage
 from worker.runtime.cgroup_stats import read_stats, read_usage
 from worker.runtime.cgroups import Cgroup, cgroup_hierarchies, warm_up_cgroup_migration
 from worker.runtime.cleanup import clean_up_container, signal_process
+from worker.runtime.devnull import restore_devnull_owner
 from worker.runtime.execs import ExecProcess, start_exec
 from worker.runtime.inotify import Inotify
 from worker.runtime.layout import BundleLayout
 from worker.runtime.logs import ContainerLog, LogReadScheduler, RunIteratorFactory, current_run_only
 from worker.runtime.monitor import ConmonLauncher
-from worker.runtime.nothing import restore_devnull_owner
 from worker.runtime.oci import OciRuntime
 from worker.runtime.process import wait_for_exit
 from worker.runtime.rotation import LogRotator

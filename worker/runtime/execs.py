@@ -11,11 +11,11 @@ from contextlib import suppress
 
 from common.errors import ShoalError
 from worker.runtime.base import ExecSpec, StdioStreams
-from worker.runtime.faults import EXEC_ERROR_PREFIX, translate_start_error
 from worker.runtime.layout import BundleLayout
 from worker.runtime.monitor import ConmonLauncher, SyncPipe, parse_reported_pid, wrap_with_private_null
 from worker.runtime.oci import OciRuntime
 from worker.runtime.process import chown_pipes, on_process_exit, wait_for_exit
+from worker.runtime.start_errors import EXEC_ERROR_PREFIX, translate_start_error
 from worker.runtime.streams import AttachSocket
 
 

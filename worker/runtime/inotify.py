@@ -8,8 +8,9 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-from common import inotify, kernel_limits
 from common.errors import Unavailable
+from common.fs import inotify
+from common.host import kernel_limits
 
 Callback = Callable[[], None]
 _Watch = tuple[int, Callback]  # event mask, callback

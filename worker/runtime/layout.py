@@ -12,8 +12,8 @@ from pathlib import Path
 
 import msgspec
 
-from common.durable import write_in_place
 from common.errors import Conflict
+from common.fs.durable import write_in_place
 from worker.runtime.base import ExitStatus, LaunchSpec
 
 

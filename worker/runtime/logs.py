@@ -13,14 +13,14 @@ from contextlib import ExitStack, aclosing, contextmanager
 from datetime import datetime
 from pathlib import Path
 
-from common.within import wait_event
+from common.aio.timeouts import wait_event
 from worker.runtime.base import LogLine
-from worker.runtime.compressed import decompress_to_tempfile, first_timestamp, is_compressed
 from worker.runtime.cri import CriParser, find_since_offset, find_tail_offset, has_record_before
 from worker.runtime.inotify import Inotify
 from worker.runtime.layout import BundleLayout
+from worker.runtime.log_compression import decompress_to_tempfile, first_timestamp, is_compressed
+from worker.runtime.log_handoff import get_inode as inode_of
 from worker.runtime.rotation import log_paths_newest_first, rotated_path
-from worker.runtime.successor import get_inode as inode_of
 
 _READ_BUDGET = 256 * 1024  # bytes per read, divided among the active readers
 _MIN_READ_SIZE = 8 * 1024

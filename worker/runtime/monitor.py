@@ -17,11 +17,11 @@ from typing import Any
 from common.errors import ShoalError, Unavailable
 from common.settings import Settings
 from worker.runtime.base import LaunchSpec
-from worker.runtime.faults import CREATE_ERROR_PREFIX, translate_start_error
+from worker.runtime.devnull import open_private_null
 from worker.runtime.layout import BundleLayout
-from worker.runtime.nothing import open_private_null
 from worker.runtime.oci import OciRuntime
 from worker.runtime.process import program_version, run_process, wait_readable
+from worker.runtime.start_errors import CREATE_ERROR_PREFIX, translate_start_error
 
 SYNC_TIMEOUT = 60.0  # seconds until a silent runtime is considered stuck
 _REDIRECT_STDIN = 'exec "$0" "$@" <"/proc/self/fd/$NOTHING"'

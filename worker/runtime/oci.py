@@ -15,7 +15,7 @@ from typing import Any
 
 from common.errors import Conflict, ShoalError, Unavailable
 from common.settings import Settings
-from worker.runtime import workaround
+from worker.runtime import hybrid_cgroups
 from worker.runtime.process import ProcessResult, program_version, run_process
 from worker.runtime.sealed import SealedBinary, try_seal_binary
 
@@ -69,7 +69,7 @@ class OciRuntime:
         if not self.version:
             raise Unavailable(f"{found} is no OCI runtime: it does not answer --version; choose another by --runtime")
         self.is_crun = self.version.startswith("crun")
-        self._needs_hybrid_workaround = self.is_crun and workaround.is_workaround_needed()
+        self._needs_hybrid_workaround = self.is_crun and hybrid_cgroups.is_workaround_needed()
 
     def close(self) -> None:
         """Release the sealed in-memory copy of the binary."""
@@ -93,7 +93,7 @@ class OciRuntime:
         The command must have started before the block exits.
         """
         if self._needs_hybrid_workaround:
-            async with workaround.hide_v2_controllers() as before:
+            async with hybrid_cgroups.hide_v2_controllers() as before:
                 yield [*before, str(self.binary)]
         else:
             yield [str(self.binary)]

@@ -1,6 +1,6 @@
 """Rotates the logs of running containers: log becomes log.1, log.1 becomes log.2, and so on.
 
-conmon starts a new file when the log reaches its size limit, with or without a daemon. worker/runtime/successor.py blocks it
+conmon starts a new file when the log reaches its size limit, with or without a daemon. worker/runtime/log_handoff.py blocks it
 until the daemon has preserved the full file.
 
 If that is not possible, as for containers of earlier releases, the log is hard-linked as log.0 from the start, and log.0 becomes
@@ -19,9 +19,9 @@ from pathlib import Path
 import structlog
 
 from worker.runtime.base import LaunchSpec
-from worker.runtime.compressed import LogCompressor
 from worker.runtime.inotify import Inotify
-from worker.runtime.successor import LEASE_BREAK_SIGNAL, LogHandoff, get_inode, link_atomically
+from worker.runtime.log_compression import LogCompressor
+from worker.runtime.log_handoff import LEASE_BREAK_SIGNAL, LogHandoff, get_inode, link_atomically
 
 _RETRY_DELAY = 10.0  # seconds
 log = structlog.get_logger()

@@ -5,7 +5,7 @@ A volume is a directory under <root>/volumes, or a file system mounted there whi
     volumes/<name>/volume.json   the volume's definition
     volumes/<name>/home.json     the epoch of its data, if the cluster placed it
     volumes/<name>/_data/        the data, or the mount point
-    volumes/.copies/             replicas of other nodes' volumes, owned by worker/copies
+    volumes/.copies/             replicas of other nodes' volumes, owned by worker/storage/replication
 
 Users are tracked in memory only. After a restart, the engine restores them with `recover`.
 """
@@ -22,19 +22,19 @@ from typing import Any
 
 import msgspec
 
-from common.durable import sync_directory, write_file
 from common.errors import Conflict, InvalidArgument, NotFound
+from common.fs.durable import sync_directory, write_file
 from common.ids import check_name, hex_id
 from common.settings import Settings
-from worker.images.differences import disk_usage
+from worker.host.events import EventBus
+from worker.host.locks import KeyedLocks
+from worker.images.diff import disk_usage
 from worker.images.jobs import run_job
 from worker.images.layout import remove_tree, translate_disk_full
 from worker.images.overlay import mounts_below
-from worker.node.events import EventBus
-from worker.node.locks import KeyedLocks
 from worker.runtime.syscalls import MNT_DETACH, UMOUNT_NOFOLLOW, open_in_root, syncfs, unmount
 from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo, check_driver
-from worker.volumes.notes import EPOCH_FILE, TRANSITION_DIR, EpochRecord, VolumeHandover, read_epoch_record
+from worker.volumes.epoch_record import EPOCH_FILE, TRANSITION_DIR, EpochRecord, VolumeHandover, read_epoch_record
 from worker.volumes.options import mount_volume, validate_volume_options
 
 

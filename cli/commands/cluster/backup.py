@@ -13,10 +13,10 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.session import Session
 from cli.show.files import open_input
-from common import backup as files
-from common.durable import write_file
 from common.errors import ShoalError, Unauthorized
-from common.textfiles import decode_text
+from common.fs.durable import write_file
+from common.fs.textfiles import decode_text
+from common.protocol import cluster_backup as files
 
 RESTORE_PATH = "/shoal/v1/cluster/restore"
 PASSPHRASE_OPTION = grammar.option(

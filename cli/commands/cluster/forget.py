@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from cli.escape import escape_controls
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import force_option
 from cli.session import Session
 from cli.show.prompt import confirm
-from cli.visible import escape_controls
 
 FORGET_PATH = "/shoal/v1/cluster/forget"
 _WARNING = (

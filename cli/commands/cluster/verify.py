@@ -9,13 +9,14 @@ import msgspec
 
 from cli.api.errors import CliError
 from cli.commands.cluster.backup import PASSPHRASE_OPTION, read_backup
+from cli.escape import escape_controls
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, no_trunc_option
 from cli.show.listing import Columns, print_list
-from cli.visible import escape_controls
-from common import backup, model
+from common import model
 from common.errors import ShoalError
+from common.protocol import cluster_backup
 
 _KIND_LABELS = {  # user-facing objects; registry blobs are stored on the nodes
     model.Node: "nodes",
@@ -62,7 +63,7 @@ def verify(file: str, passphrase_file: str, form: str, no_trunc: bool) -> None:
     backup can be restored by this version, and 1 if it cannot."""
     head, data = read_backup(file, passphrase_file)
     try:
-        found = summarize_backup(backup.unpack_backup(data))
+        found = summarize_backup(cluster_backup.unpack_backup(data))
     except ShoalError as error:
         raise CliError(f"{file}: {error.message}") from None
     if not form:
@@ -73,12 +74,12 @@ def verify(file: str, passphrase_file: str, form: str, no_trunc: bool) -> None:
     print_list(found, _COLUMNS, [*_COLUMNS], form=form, trunc=not no_trunc)
 
 
-def summarize_backup(content: backup.BackupContent) -> list[KindSummary]:
+def summarize_backup(content: cluster_backup.BackupContent) -> list[KindSummary]:
     """Summarize a backup's objects by kind. Raises ShoalError if this version cannot read them."""
     try:
         objects = [
             _decode_object(kind, raw)
-            for kind, raw in msgspec.msgpack.decode(content.state, type=backup.SnapshotOutline).objects
+            for kind, raw in msgspec.msgpack.decode(content.state, type=cluster_backup.SnapshotOutline).objects
         ]
     except msgspec.DecodeError as error:
         raise ShoalError(f"the backup holds no state that this version can read: {error}") from None

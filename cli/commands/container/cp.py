@@ -8,7 +8,7 @@ import sys
 from cli.api.client import Client
 from cli.api.errors import CliError
 from cli.copy.pack import pack_tar
-from cli.copy.places import CopyPath, PathKind, is_contents_only, parse_copy_path, resolve_destination
+from cli.copy.paths import CopyPath, PathKind, is_contents_only, parse_copy_path, resolve_destination
 from cli.copy.remote import download_archive, follow_source_link, resolve_container_target, upload_archive
 from cli.copy.unpack import extract_tar
 from cli.flags import grammar

@@ -7,7 +7,7 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import format_option, names_argument
 from cli.session import Session
-from cli.show.detail import print_objects
+from cli.show.objects import print_objects
 
 
 @command(usage="CONTAINER [CONTAINER...]", examples=["shoal container inspect -f '{{.State.Status}}' web"])

@@ -9,7 +9,7 @@ from cli.flags.grammar import command
 from cli.flags.shared import name_argument, names_argument
 from cli.names.containers import resolve_name
 from cli.session import Session
-from cli.show.detail import for_each_name, remove_each
+from cli.show.objects import for_each_name, remove_each
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from cli.api.client import Client
-    from cli.names.meaning import Service, ServiceMatch
+    from cli.names.services import Service, ServiceMatch
 
 _signal_option = grammar.option("-s", "--signal", help="Signal to send, instead of the container's stop signal")
 _timeout_option = grammar.option(

@@ -13,7 +13,7 @@ from cli.terminal.frames import copy_frames, copy_raw
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from cli.names.meaning import ServiceMatch
+    from cli.names.services import ServiceMatch
 
 
 @command(

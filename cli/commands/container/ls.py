@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import time
 
-from cli.api.documents import quote_json_string
+from cli.api.fastjson import quote_json_string
 from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
@@ -15,14 +15,14 @@ from cli.session import Session
 from cli.show.listing import Columns, format_labels, print_list
 from cli.show.ports import format_container_ports
 from cli.show.units import ellipsize, format_age, short_id
-from common.sizes import format_size
+from common.text.sizes import format_size
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
     from cli.api.client import Client
-    from cli.names.meaning import ServiceMatch
+    from cli.names.services import ServiceMatch
 
 DEFAULT_COLUMNS = ["ID", "Image", "Command", "RunningFor", "Status", "Ports", "Names"]
 

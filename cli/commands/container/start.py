@@ -12,13 +12,13 @@ from cli.names.containers import resolve_name
 from cli.run.session import ContainerAttachment
 from cli.run.session import start_container_by_id as start_container
 from cli.session import Session
-from cli.show.detail import for_each_name
+from cli.show.objects import for_each_name
 from cli.terminal.attached import AttachOptions
 from cli.terminal.tty import check_terminal
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from cli.names.meaning import ServiceMatch
+    from cli.names.services import ServiceMatch
 
 
 @command(
@@ -54,7 +54,7 @@ def _start_by_name(client: Client, name: str) -> None:
     try:
         resolve_name(client, name, lambda n: start_container(client, n), start_services)
     except ApiError as error:
-        from cli.names.meaning import resolve_service_or_stack
+        from cli.names.services import resolve_service_or_stack
 
         service, _, slot = name.partition(".")
         if error.status != 404 or not slot.isdigit():

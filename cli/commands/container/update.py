@@ -9,7 +9,7 @@ from cli.flags.grammar import command
 from cli.flags.shared import names_argument
 from cli.run.resources import updatable_options
 from cli.session import Session
-from cli.show.detail import for_each_name
+from cli.show.objects import for_each_name
 
 
 @command(usage="CONTAINER [CONTAINER...]", examples=["shoal update --memory 1g --cpus 1.5 web"])

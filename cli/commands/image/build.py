@@ -8,9 +8,9 @@ from collections.abc import Iterable
 from typing import Any
 
 from cli.api.errors import CliError
-from cli.build.agents import SshAgent, parse_ssh_agent
-from cli.build.further import parse_named_context
-from cli.build.sending import BuildSources, parse_secret, stream_build
+from cli.build.named_contexts import parse_named_context
+from cli.build.request import BuildSources, parse_secret, stream_build
+from cli.build.ssh_agents import SshAgent, parse_ssh_agent
 from cli.flags import grammar
 from cli.flags.field import field_flag, field_list, field_option, option_group
 from cli.flags.grammar import command

@@ -10,7 +10,7 @@ from cli.flags.shared import filter_option, force_option
 from cli.flags.types import BYTES
 from cli.session import Session
 from cli.show.prompt import confirm
-from common.sizes import format_size
+from common.text.sizes import format_size
 
 
 @command(examples=["shoal builder prune -f", "shoal builder prune -a --filter until=48h"])

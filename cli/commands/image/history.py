@@ -10,7 +10,7 @@ from cli.flags.shared import list_format_option, name_argument, no_trunc_option,
 from cli.session import Session
 from cli.show.listing import Columns, print_list
 from cli.show.units import ellipsize, format_age, short_id
-from common.sizes import format_size
+from common.text.sizes import format_size
 
 DEFAULT_COLUMNS = ["ID", "CreatedSince", "CreatedBy", "Size", "Comment"]
 

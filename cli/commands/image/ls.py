@@ -10,7 +10,7 @@ from cli.session import Session
 from cli.show.listing import Columns, print_list
 from cli.show.units import format_age, short_id
 from common.notation.references import split_reference
-from common.sizes import format_size
+from common.text.sizes import format_size
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

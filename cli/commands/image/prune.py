@@ -8,7 +8,7 @@ from cli.flags.grammar import command
 from cli.flags.shared import filter_option, force_option
 from cli.session import Session
 from cli.show.prompt import confirm
-from common.sizes import format_size
+from common.text.sizes import format_size
 
 
 @command(examples=["shoal image prune -f", "shoal image prune -a --filter until=240h"])

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from cli.api.urls import image_api_path as image_path
 from cli.credentials import image_auth_headers
-from cli.fetch import pull_image
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, list_format_option, name_argument, no_progress_option, no_trunc_option
+from cli.pull import pull_image
 from cli.session import Session
 from cli.show.listing import Columns, print_list
 from cli.show.progress import print_progress_messages

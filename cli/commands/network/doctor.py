@@ -6,10 +6,10 @@ import json
 from typing import Any
 
 from cli.api.errors import SilentExit
+from cli.escape import print_escaped
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.session import Session
-from cli.visible import print_escaped
 
 NETWORK_DOCTOR_PATH = "/shoal/v1/doctor"
 

@@ -15,8 +15,8 @@ from cli.flags.shared import (
     quiet_option,
 )
 from cli.session import Session
-from cli.show.detail import print_objects, remove_each
 from cli.show.listing import Columns, format_labels, print_list
+from cli.show.objects import print_objects, remove_each
 from cli.show.prompt import confirm
 from cli.show.units import short_id
 

@@ -10,9 +10,9 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import format_option, names_argument
 from cli.session import Session
-from cli.show.detail import print_objects
 from cli.show.listing import format_labels
-from common.sizes import format_binary_size
+from cli.show.objects import print_objects
+from common.text.sizes import format_binary_size
 
 
 @command(usage="self|NODE [NODE...]", examples=["shoal node inspect self --pretty"])

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import time
 
+from cli.escape import escape_controls
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option
 from cli.session import Session
 from cli.show.listing import Columns, print_list
-from cli.visible import escape_controls
 
 BALANCE_PATH = "/shoal/v1/cluster/balance"
 _POLL_INTERVAL = 1.0  # seconds

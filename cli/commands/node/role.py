@@ -14,7 +14,7 @@ from cli.flags.grammar import command
 from cli.flags.shared import name_argument, names_argument
 from cli.flags.types import LABEL
 from cli.session import Session
-from cli.show.detail import for_each_name
+from cli.show.objects import for_each_name
 
 Spec = dict[str, Any]
 

@@ -9,10 +9,10 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, name_argument, names_argument, no_trunc_option, quiet_option
 from cli.session import Session
-from cli.show.detail import for_each_name
 from cli.show.listing import Columns, print_list
+from cli.show.objects import for_each_name
 from cli.show.units import format_timestamp_age, short_id
-from common.sizes import format_size
+from common.text.sizes import format_size
 
 _REGISTRY_PATH = "/shoal/v1/registry"
 _REPOSITORY_COLUMNS: Columns = {

@@ -12,7 +12,7 @@ from cli.flags.types import DURATION
 from cli.session import Session
 from cli.show.listing import Columns, print_list
 from cli.show.prompt import confirm
-from common.sizes import format_size
+from common.text.sizes import format_size
 
 _REGISTRY_PATH = "/shoal/v1/registry"
 _NODE_COLUMNS: Columns = {

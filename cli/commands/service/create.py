@@ -7,9 +7,9 @@ from cli.flags.field import field_option
 from cli.flags.grammar import command, trailing_args
 from cli.flags.shared import detach_option, no_progress_option
 from cli.service import collections, scalars
+from cli.service.compat import check_daemon_features
 from cli.service.pinning import pin_image, service_auth_headers
 from cli.service.references import resolve_references
-from cli.service.releases import check_daemon_features
 from cli.service.spec import MODES, build_service_spec
 from cli.service.watch import wait_for_service
 from cli.session import Session

@@ -6,13 +6,13 @@ import shlex
 from typing import Any
 
 from cli.api.urls import object_path
+from cli.escape import escape_controls
 from cli.flags.grammar import command, pass_session
 from cli.flags.shared import list_format_option, name_argument
 from cli.service.runs import job_runs
 from cli.session import Session
 from cli.show.listing import Columns, print_list
 from cli.show.units import format_timestamp_age
-from cli.visible import escape_controls
 from common.notation.times import timestamp_seconds
 from common.notation.units import duration_text
 

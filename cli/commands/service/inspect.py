@@ -10,14 +10,14 @@ from cli.commands.service.ls import service_image_name, service_mode
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import format_option, names_argument
-from cli.service.comparing import format_canary_comparison
+from cli.service.canary import format_canary_comparison
 from cli.service.runs import job_runs
 from cli.session import Session
-from cli.show.detail import print_objects
 from cli.show.listing import format_labels
+from cli.show.objects import print_objects
 from common.notation.rollouts import APPROVE
 from common.notation.units import duration_text
-from common.sizes import format_binary_size
+from common.text.sizes import format_binary_size
 
 
 @command(usage="SERVICE [SERVICE...]", examples=["shoal service inspect --pretty web"])

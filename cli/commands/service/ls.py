@@ -7,7 +7,7 @@ from typing import Any
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, list_format_option, quiet_option
-from cli.service.timetable import format_next_run
+from cli.service.schedule import format_next_run
 from cli.session import Session
 from cli.show.listing import Columns, print_list
 from cli.show.units import short_id

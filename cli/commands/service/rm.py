@@ -7,7 +7,7 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import names_argument
 from cli.session import Session
-from cli.show.detail import for_each_name
+from cli.show.objects import for_each_name
 
 
 @command(usage="SERVICE [SERVICE...]")

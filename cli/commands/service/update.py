@@ -12,9 +12,9 @@ from cli.flags.grammar import command
 from cli.flags.shared import detach_option, name_argument, no_progress_option
 from cli.service import collections, scalars
 from cli.service.collections import get_path
+from cli.service.compat import check_daemon_features
 from cli.service.pinning import pin_image, service_auth_headers
 from cli.service.references import resolve_network_id, resolve_references
-from cli.service.releases import check_daemon_features
 from cli.service.scalars import CONTAINER_SPEC, split_shell_command
 from cli.service.spec import apply_update_options
 from cli.service.watch import wait_for_service

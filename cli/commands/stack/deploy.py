@@ -6,9 +6,9 @@ import os
 from typing import Any
 
 from cli.api.client import Client
+from cli.compose.coerce import coerce_types
+from cli.compose.diagnostics import print_compose_warnings, reporting_compose_errors
 from cli.compose.find import Project
-from cli.compose.refusal import print_compose_warnings, reporting_compose_errors
-from cli.compose.typed import coerce_types
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument, no_progress_option

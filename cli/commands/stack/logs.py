@@ -11,7 +11,7 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument
 from cli.flags.types import TIMESTAMP
-from cli.names.meaning import ServiceMatch
+from cli.names.services import ServiceMatch
 from cli.session import Session
 from cli.show.logs import stream_logs
 from cli.stack.logs import ComposeLogPrefixer

@@ -8,17 +8,17 @@ from typing import Any
 from cli.api.errors import CliError
 from cli.api.urls import with_query
 from cli.commands.stack.up import wait_for_stack
+from cli.escape import escape_controls, escape_multiline
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, name_argument
 from cli.session import Session
-from cli.show.lines import StatusLines
 from cli.show.listing import Columns, print_list
+from cli.show.status_area import StatusLines
 from cli.show.style import colorize, should_use_color
 from cli.show.units import format_timestamp_age
 from cli.stack.plan import format_plan
 from cli.stack.request import deploying_user, stack_path
-from cli.visible import escape_controls, escape_multiline
 
 Revision = dict[str, Any]
 _COLUMNS: Columns = {

@@ -12,16 +12,16 @@ from cli.compose.find import Project, find_project, project_name
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.session import Session
-from cli.show.lines import StatusLines
+from cli.show.status_area import StatusLines
 from cli.stack.addresses import print_service_addresses
-from cli.stack.building import build_project_images, deployed_images, find_built_images
-from cli.stack.ending import remove_stack
+from cli.stack.images import build_project_images, deployed_images, find_built_images
 from cli.stack.logs import StackLogs
+from cli.stack.monitor import SHORT_MONITOR_PERIOD, DeploymentMonitor
 from cli.stack.node import DeployNode
 from cli.stack.options import project_options, project_options_from, service_options
 from cli.stack.plan import Plan, format_plan, print_plan_notes
 from cli.stack.request import build_deployment, send_deployment
-from cli.stack.watching import SHORT_MONITOR_PERIOD, DeploymentMonitor
+from cli.stack.teardown import remove_stack
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -10,8 +10,8 @@ from cli.develop.session import WatchSession
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.session import Session
-from cli.show.lines import StatusLines
-from cli.stack.building import build_project_images
+from cli.show.status_area import StatusLines
+from cli.stack.images import build_project_images
 from cli.stack.node import DeployNode
 from cli.stack.options import project_options, project_options_from, service_options
 from cli.stack.plan import print_plan_notes

@@ -17,7 +17,7 @@ from cli.flags.grammar import command
 from cli.flags.shared import no_progress_option
 from cli.flags.types import DURATION, ValueType
 from cli.session import Session
-from cli.show.lines import StatusArea
+from cli.show.status_area import StatusArea
 
 POLL_INTERVAL = 0.2  # seconds
 Json = dict[str, Any]

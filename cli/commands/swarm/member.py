@@ -14,8 +14,8 @@ from cli.flags.field import build_request_body, field_flag, field_list, field_op
 from cli.flags.grammar import command
 from cli.flags.types import DURATION, UINT, ValueType
 from cli.session import Session
+from common.fs.textfiles import read_text
 from common.notation.fields import parse_fields
-from common.textfiles import read_text
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

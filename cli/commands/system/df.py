@@ -13,7 +13,7 @@ from cli.flags.grammar import command
 from cli.flags.shared import list_format_option
 from cli.session import Session
 from cli.show.listing import Columns, print_list
-from common.sizes import format_size
+from common.text.sizes import format_size
 
 
 @command(examples=["shoal system df", "shoal system df -v"])

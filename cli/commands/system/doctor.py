@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from cli.api.errors import SilentExit
+from cli.escape import escape_controls
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option
 from cli.session import Session
 from cli.show.listing import Columns, print_list
 from cli.show.style import colorize, should_use_color
-from cli.visible import escape_controls
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

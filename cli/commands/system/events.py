@@ -7,12 +7,12 @@ from collections.abc import Callable
 from datetime import datetime
 from typing import Any
 
+from cli.escape import escape_controls
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, list_format_option
 from cli.flags.types import TIMESTAMP
 from cli.session import Session
-from cli.visible import escape_controls
 
 AUDIT_PATH = "/shoal/v1/cluster/audit"
 
@@ -47,7 +47,7 @@ def _choose_formatter(form: str, plain: Callable[[dict[str, Any]], str]) -> Any:
         return lambda event: json.dumps(event, ensure_ascii=False)
     if not form:
         return plain
-    from cli.show.form import compile_template
+    from cli.show.templates import compile_template
 
     return compile_template(form)
 

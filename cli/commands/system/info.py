@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from cli.escape import escape_controls
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import format_option
 from cli.session import Session
-from cli.show.detail import print_object
-from cli.visible import escape_controls
-from common.sizes import format_binary_size
+from cli.show.objects import print_object
+from common.text.sizes import format_binary_size
 from common.version import VERSION
 
 

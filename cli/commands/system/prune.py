@@ -11,7 +11,7 @@ from cli.flags.grammar import command
 from cli.flags.shared import filter_option, force_option
 from cli.session import Session
 from cli.show.prompt import confirm
-from common.sizes import format_size
+from common.text.sizes import format_size
 
 
 @command(examples=["shoal system prune -f", "shoal system prune -af --volumes"])

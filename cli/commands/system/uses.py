@@ -9,12 +9,12 @@ from typing import Any, NamedTuple
 from cli.api.client import Client
 from cli.api.errors import ApiError
 from cli.api.urls import image_api_path, object_path
+from cli.escape import escape_controls
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, name_argument, quiet_option
 from cli.session import Session
 from cli.show.listing import Columns, print_list
-from cli.visible import escape_controls
 
 
 class ResourceKind(NamedTuple):

@@ -5,12 +5,12 @@ from __future__ import annotations
 import sys
 
 from cli.api.errors import CliError
+from cli.escape import escape_controls
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import format_option
 from cli.session import Session
-from cli.show.detail import print_object
-from cli.visible import escape_controls
+from cli.show.objects import print_object
 from common.version import VERSION
 
 CLIENT_API_VERSION = "1.51"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
+from cli.escape import escape_controls
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, name_argument, no_progress_option, quiet_option
@@ -13,7 +14,6 @@ from cli.show.listing import Columns, print_list
 from cli.show.progress import print_progress_messages
 from cli.show.tasks import NameResolver
 from cli.show.units import format_timestamp_age
-from cli.visible import escape_controls
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ def read_key_field(file: str) -> dict[str, str]:
 
 
 def _post_with_progress(session: Session, what: str, request: dict[str, Any], *, quiet: bool = False) -> None:
-    from cli.api.documents import encode
+    from cli.api.fastjson import encode
 
     with session.client.stream(
         "POST", f"{VOLUMES_PATH}/{what}", body=encode(request), kind="application/json"

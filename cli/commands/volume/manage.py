@@ -9,11 +9,11 @@ from cli.flags.grammar import command
 from cli.flags.shared import filter_option, force_option, format_option, list_format_option, names_argument
 from cli.flags.types import LABEL, PAIR
 from cli.session import Session
-from cli.show.detail import print_objects, remove_each
 from cli.show.listing import Columns, format_labels, print_list
+from cli.show.objects import print_objects, remove_each
 from cli.show.prompt import confirm
 from cli.show.units import format_timestamp_age
-from common.sizes import format_size
+from common.text.sizes import format_size
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

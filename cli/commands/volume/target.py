@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from cli.api.urls import object_path
 from cli.commands.volume.backup import VOLUMES_PATH, key_file_option, read_key_field
+from cli.escape import escape_controls
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, name_argument, names_argument, quiet_option
 from cli.session import Session
-from cli.show.detail import for_each_name
 from cli.show.listing import Columns, print_list
-from cli.visible import escape_controls
+from cli.show.objects import for_each_name
 from common.notation.pairs import collect_environment
 
 

@@ -1,9 +1,9 @@
 """Implements the `lab` command. Each subcommand finds the lab by --dir and --name and calls a method of `Lab` or `Host`.
 
 * examples/lab/commands/base.py: global options and shared definitions
-* examples/lab/commands/about.py: creating, removing and inspecting the lab
-* examples/lab/commands/life.py: stopping and starting hosts
-* examples/lab/commands/wrong.py: fault injection
+* examples/lab/commands/general.py: creating, removing and inspecting the lab
+* examples/lab/commands/lifecycle.py: stopping and starting hosts
+* examples/lab/commands/faults.py: fault injection
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import sys
 
 import click
 
-from examples.lab.commands import about, life, wrong  # noqa: F401 - they add their commands to `root`, in this order
+from examples.lab.commands import faults, general, lifecycle  # noqa: F401 - they add their commands to `root`, in this order
 from examples.lab.commands.base import root
 from examples.lab.layout import LabError
 

@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from common import registry
+from common.protocol import registry_api
 from tests.harness.registry_client import RegistryClient, digest_of, registry_client
 from tests.harness.registry_node import RegistryGroup, registry_group
 from tests.harness.wait import eventually
@@ -50,7 +50,7 @@ async def test_push_is_acknowledged_only_after_replication(group: RegistryGroup,
 
 
 async def test_blobs_are_rereplicated_after_node_loss(group: RegistryGroup, on: dict[str, RegistryClient]) -> None:
-    await group.nodes["a"].registry.metadata.configure(registry.ConfigureRequest(patience=0))
+    await group.nodes["a"].registry.metadata.configure(registry_api.ConfigureRequest(patience=0))
     await on["a"].put_image("1", LAYER)
     await group.set_state("a", "down")
     await eventually(lambda: node_has_blob(group, "b") and node_has_blob(group, "c"))
@@ -78,7 +78,7 @@ async def test_garbage_collection_deletes_blobs_from_all_nodes(
         node.registry._replicator.grace_period = 0.0
     manifest = await on["a"].put_image("1", LAYER)
     assert (await on["b"].ask("DELETE", f"manifests/{digest_of(manifest)}")).status == 202
-    told = await keeper.metadata.collect_garbage(registry.CollectGarbage(grace=0))
+    told = await keeper.metadata.collect_garbage(registry_api.CollectGarbage(grace=0))
     assert told.blobs == 2
     await eventually(lambda: not any(node_has_blob(group, name) for name in group.nodes))
     assert (await on["c"].ask("GET", f"blobs/{DIGEST}")).status == 404
@@ -88,7 +88,7 @@ async def test_raising_replica_count_replicates_existing_blobs(
     group: RegistryGroup, on: dict[str, RegistryClient]
 ) -> None:
     await on["a"].put_image("1", LAYER)
-    await group.nodes["b"].registry.metadata.configure(registry.ConfigureRequest(copies=3))
+    await group.nodes["b"].registry.metadata.configure(registry_api.ConfigureRequest(copies=3))
     await eventually(lambda: group.holders(DIGEST) == ["a", "b", "c"])
 
 

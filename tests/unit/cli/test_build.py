@@ -16,7 +16,7 @@ import pytest
 
 from cli.api.errors import CliError
 from cli.build.context import BuildContext, open_context
-from cli.build.sending import SECRETS_HEADER, parse_secret, secret_header
+from cli.build.request import SECRETS_HEADER, parse_secret, secret_header
 from cli.main import run
 from cli.show.build import Event, LiveBuildDisplay, PlainBuildDisplay, QuietBuildDisplay
 from tests.unit.cli.fake import FakeDaemon, chunked_response
@@ -172,7 +172,7 @@ def test_git_context_uses_tag_and_subdirectory(
 
 
 def _git_source(top: Path, reference: str, folder: str):  # type: ignore[no-untyped-def]
-    from common.gitsource import GitSource
+    from common.fs.gitsource import GitSource
 
     return GitSource(str(top), reference, folder)
 

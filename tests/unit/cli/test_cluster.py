@@ -9,11 +9,11 @@ import pytest
 
 from cli.commands.cluster.backup import decrypt_backup, read_passphrases
 from cli.main import run
-from common import backup
 from common.errors import Unauthorized
 from common.model import Cluster, Node, NodeDescription, Secret, SecretSpec
+from common.protocol import cluster_backup
 from manager.store.codec import encode_snapshot
-from manager.store.foreign import UnknownFields
+from manager.store.unknown_fields import UnknownFields
 from tests.unit.cli.fake import fake_daemon, json_response
 
 ETCD_LOCATION = {"store": "etcd://a:2379", "prefix": "/shoal/x", "number": 3}
@@ -66,23 +66,25 @@ def test_passphrase_file_is_equivalent_to_typed_passphrase(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, written: bytes, typed: str
 ) -> None:
     """Backups that an older release encrypted with the file's raw bytes can still be decrypted."""
-    monkeypatch.setattr(backup, "SCRYPT_COST", 2)
-    plain = backup.pack_backup(
-        "cluster0", "2030-01-01T00:00:00+00:00", backup.BackupContent(cluster_key=bytes(32), revision=7, state=b"s")
+    monkeypatch.setattr(cluster_backup, "SCRYPT_COST", 2)
+    plain = cluster_backup.pack_backup(
+        "cluster0",
+        "2030-01-01T00:00:00+00:00",
+        cluster_backup.BackupContent(cluster_key=bytes(32), revision=7, state=b"s"),
     )
     (tmp_path / "file").write_bytes(written)
     found = read_passphrases(str(tmp_path / "file"))
     assert found[0] == os.fsencode(typed)
     for used in (found[0], written.partition(b"\n")[0].rstrip(b"\r\n")):
-        assert decrypt_backup(backup.encrypt_backup(plain, used), found) == plain
+        assert decrypt_backup(cluster_backup.encrypt_backup(plain, used), found) == plain
     with pytest.raises(Unauthorized):
-        decrypt_backup(backup.encrypt_backup(plain, b"other"), found)
+        decrypt_backup(cluster_backup.encrypt_backup(plain, b"other"), found)
 
 
 def pack_backup(*objects: Cluster | Node | Secret, kind: bytes = b"Secret") -> bytes:
     state = encode_snapshot(7, objects, UnknownFields()).replace(b"Secret", kind)
-    return backup.pack_backup(
-        "c", "2030-01-01T00:00:00+00:00", backup.BackupContent(cluster_key=bytes(32), revision=7, state=state)
+    return cluster_backup.pack_backup(
+        "c", "2030-01-01T00:00:00+00:00", cluster_backup.BackupContent(cluster_key=bytes(32), revision=7, state=state)
     )
 
 

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from cli.api.errors import CliError
-from cli.compose.refusal import raise_compose_errors
-from cli.compose.typed import coerce_types
+from cli.compose.coerce import coerce_types
+from cli.compose.diagnostics import raise_compose_errors
 from common.compose import project
 from common.compose.names import StackContext
 from common.compose.service import service_spec

@@ -9,7 +9,7 @@ import pytest
 
 from cli.api.errors import CliError
 from cli.copy.pack import _entry_chunks, pack_tar
-from cli.copy.places import CopyDestination, CopyPath, PathKind, parse_copy_path, resolve_destination
+from cli.copy.paths import CopyDestination, CopyPath, PathKind, parse_copy_path, resolve_destination
 from cli.copy.unpack import extract_tar
 
 ABSENT, FILE, DIRECTORY = PathKind(False), PathKind(True), PathKind(True, True)

@@ -11,17 +11,17 @@ import pytest
 
 from cli.api.errors import ApiError, CliError
 from cli.compose.find import Project
-from cli.develop import notices as notices_module
 from cli.develop import tree as tree_module
+from cli.develop import watcher as notices_module
 from cli.develop.changes import NEVER_SYNCED, ChangeLog
-from cli.develop.notices import DirectoryWatcher
-from cli.develop.present import TaskLocation, find_sync_targets
-from cli.develop.replaced import ImagePruner
-from cli.develop.replica import _outermost_paths, _pack_files, _split_uploads_and_removals
+from cli.develop.image_pruner import ImagePruner
 from cli.develop.rules import FileFilter, PathPatterns, Rule, load_watch_rules
+from cli.develop.syncer import _outermost_paths, _pack_files, _split_uploads_and_removals
+from cli.develop.targets import TaskLocation, find_sync_targets
 from cli.develop.tree import FileTree, TooManyFiles
-from common import inotify
+from cli.develop.watcher import DirectoryWatcher
 from common.composefile.load import load_compose
+from common.fs import inotify
 
 
 def write_files(folder: Path, *names: str, text: str = "") -> None:

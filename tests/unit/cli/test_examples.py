@@ -9,7 +9,7 @@ import pytest
 
 from cli import catalog
 from cli.catalog import CommandEntry, load_command
-from cli.flags import quick
+from cli.flags import fast_parser
 from cli.main import options
 
 
@@ -39,8 +39,8 @@ def test_help_example_parses(example: str, tmp_path: Path, monkeypatch: pytest.M
     found = [*shoal_commands(example)]
     assert found or not example.startswith("shoal")
     for args in found:
-        _, args = quick.split_options(options, args)
+        _, args = fast_parser.split_options(options, args)
         table = catalog.ROOT
         while isinstance(target := table[args[0]].target, dict):
             table, args = target, args[1:]
-        quick.parse_command(load_command(table[args[0]]), args[1:], None, "shoal")
+        fast_parser.parse_command(load_command(table[args[0]]), args[1:], None, "shoal")

@@ -9,7 +9,7 @@ import pytest
 from cli.commands.container.run import run
 from cli.flags.grammar import UsageError
 from cli.run.request import create_body
-from tests.unit.cli.lines import parse_args
+from tests.unit.cli.parsing import parse_args
 
 DEFAULT_BODY = {
     "AttachStdin": False,

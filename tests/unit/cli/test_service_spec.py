@@ -9,7 +9,7 @@ from cli.commands.service.update import update
 from cli.flags.grammar import UsageError
 from cli.service.spec import apply_update_options, build_service_spec, set_replicas
 from common.notation.service import parse_service_ports
-from tests.unit.cli.lines import parse_args
+from tests.unit.cli.parsing import parse_args
 
 ONE_REPLICA = {"Replicated": {"Replicas": 1}}
 

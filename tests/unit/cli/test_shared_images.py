@@ -8,8 +8,8 @@ import pytest
 
 from cli.compose.find import Project
 from cli.develop import session
-from cli.show.lines import StatusLines
-from cli.stack import building
+from cli.show.status_area import StatusLines
+from cli.stack import images
 from cli.stack.request import build_deployment
 from common.composefile.load import Compose
 from common.composefile.normalize import LocalNode
@@ -21,10 +21,10 @@ BUILT_IMAGE = ("r:5000/app:latest", DIGEST)
 
 @pytest.fixture(autouse=True)
 def fake_builder(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(building, "send_deployment", lambda *_, **__: None)
-    monkeypatch.setattr(building, "_build_image", lambda *_: "id")
-    monkeypatch.setattr(building, "_push_image", lambda _, image, *__: (image, DIGEST))
-    monkeypatch.setattr(building, "resolve_image_digest", lambda *_: {"Digest": DIGEST})
+    monkeypatch.setattr(images, "send_deployment", lambda *_, **__: None)
+    monkeypatch.setattr(images, "_build_image", lambda *_: "id")
+    monkeypatch.setattr(images, "_push_image", lambda _, image, *__: (image, DIGEST))
+    monkeypatch.setattr(images, "resolve_image_digest", lambda *_: {"Digest": DIGEST})
 
 
 def make_project(web: dict[str, Any], worker_image: str, only: tuple[str, ...] = ()) -> Project:
@@ -37,7 +37,7 @@ def deployed_image(body: dict[str, Any], service: str) -> tuple[str, str | None]
 
 
 def build_and_deploy(project: Project) -> dict[str, Any]:
-    return build_deployment(NODE, project, building.build_project_images(NODE, project, StatusLines(())))
+    return build_deployment(NODE, project, images.build_project_images(NODE, project, StatusLines(())))
 
 
 @pytest.mark.parametrize(
@@ -64,7 +64,7 @@ def test_other_images_are_not_replaced(worker_image: str) -> None:
 
 def test_deploying_only_the_consumer_uses_the_built_image() -> None:
     project = make_project({"image": "app"}, "app", only=("worker",))
-    for body in (build_and_deploy(project), build_deployment(NODE, project, building.find_built_images(NODE, project))):
+    for body in (build_and_deploy(project), build_deployment(NODE, project, images.find_built_images(NODE, project))):
         assert (deployed_image(body, "worker"), body["Only"]) == (BUILT_IMAGE, ["worker"])
 
 

@@ -8,18 +8,18 @@ import re
 import pytest
 
 from cli.commands.system.events import format_audit_record
-from cli.show.lines import StatusArea, StatusLines
 from cli.show.listing import print_list
 from cli.show.ports import format_container_ports
 from cli.show.progress import format_progress_bar, print_progress_messages
+from cli.show.status_area import StatusArea, StatusLines
 from cli.show.table import render_table
 from cli.show.units import ellipsize, format_age, humanize_duration, short_id
 from cli.show.usage import usage_from_stats
+from common.api.timestamps import parse_datetime, parse_timestamp_ns
 from common.errors import InvalidArgument
-from common.moments import parse_datetime, parse_timestamp_ns
 from common.notation.times import parse_time_flag, timestamp_seconds
 from common.notation.units import duration_text, parse_bytes, parse_cpus, parse_duration
-from common.sizes import format_binary_size, format_size
+from common.text.sizes import format_binary_size, format_size
 
 
 @pytest.mark.parametrize(

@@ -13,18 +13,18 @@ from cli.api.errors import CliError
 from cli.compose.find import Project, ProjectOptions, find_project
 from cli.endpoint import Endpoint
 from cli.service.health import ServiceHealth
-from cli.show.lines import StatusLines
-from cli.stack import building, watching
+from cli.show.status_area import StatusLines
+from cli.stack import images, monitor
 from cli.stack.addresses import print_service_addresses, service_addresses
+from cli.stack.monitor import DeploymentMonitor
 from cli.stack.node import DeployNode
 from cli.stack.plan import format_plan
 from cli.stack.request import build_deployment, send_deployment
-from cli.stack.watching import DeploymentMonitor
 from common.composefile.dotenv import read_dotenv
 from common.composefile.load import Compose
 from common.composefile.normalize import LocalNode
 from common.errors import InvalidArgument
-from common.givenup import format_update_failure
+from common.text.update_failure import format_update_failure
 from tests.unit.cli.fake import fake_daemon, json_response
 
 
@@ -157,8 +157,8 @@ def test_wait_requires_new_tasks_to_stay_up(
 ) -> None:
     """The stability period is the same as for `service create`. Long waits report the elapsed time."""
     now, ended = [0.0], [False]
-    monkeypatch.setattr(watching.time, "monotonic", lambda: now[0])
-    monkeypatch.setattr(watching.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
+    monkeypatch.setattr(monitor.time, "monotonic", lambda: now[0])
+    monkeypatch.setattr(monitor.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
 
     def list_services(*_: object, **__: object) -> list[dict[str, Any]]:
         state, why = ("failed", "exit 3") if ended[0] and now[0] > 24 else ("well", "")
@@ -196,8 +196,8 @@ def test_detached_up_returns_once_containers_have_started(
 ) -> None:
     """The command waits for a slow image pull, but only briefly for an unschedulable task."""
     now = [0.0]
-    monkeypatch.setattr(watching.time, "monotonic", lambda: now[0])
-    monkeypatch.setattr(watching.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
+    monkeypatch.setattr(monitor.time, "monotonic", lambda: now[0])
+    monkeypatch.setattr(monitor.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
 
     def list_services(*_: object, **__: object) -> list[dict[str, Any]]:
         told = {"State": state, "Why": why, "Wanted": 1, "Ready": 0, "Done": 0, "Running": 0, "Started": now[0] >= 20}
@@ -256,17 +256,17 @@ def test_services_that_share_a_build_are_built_once(tmp_path: Path, monkeypatch:
     services["e"] = {"build": {**shared, "args": {"A": "2"}}}
     calls: list[tuple[str, ...]] = []
     client: Any = SimpleNamespace(post=lambda path, **to: calls.append(("tag", path, to["repo"])))
-    monkeypatch.setattr(building, "send_deployment", lambda *_, **__: None)
-    monkeypatch.setattr(building, "build_deployment", lambda *_: None)
+    monkeypatch.setattr(images, "send_deployment", lambda *_, **__: None)
+    monkeypatch.setattr(images, "build_deployment", lambda *_: None)
     monkeypatch.setattr(
-        building, "_build_image", lambda _, build, image, __: calls.append(("build", image)) or f"id-{image[-8]}"
+        images, "_build_image", lambda _, build, image, __: calls.append(("build", image)) or f"id-{image[-8]}"
     )
     monkeypatch.setattr(
-        building, "_push_image", lambda _, image, *__: calls.append(("push", image)) or (image, "sha256:1")
+        images, "_push_image", lambda _, image, *__: calls.append(("push", image)) or (image, "sha256:1")
     )
     node: Any = SimpleNamespace(client=client, registry="r:5000", alone=True)
     project = Project("s", Compose({"services": services, "secrets": {}, "configs": {}}, ""), [])
-    found = building.build_project_images(node, project, StatusLines(()))
+    found = images.build_project_images(node, project, StatusLines(()))
     assert {name: image for name, (image, _) in found.items()} == {
         **{name: f"r:5000/s-{name}:latest" for name in "abe"},
         **dict.fromkeys("cd", "r:5000/same:latest"),

@@ -10,8 +10,8 @@ import pytest
 from cli.api.connection import Connection
 from cli.api.errors import CliError
 from cli.endpoint import Endpoint
-from cli.flags.switches import extract_bool_flags
-from cli.show.details import parse_log_details
+from cli.flags.bool_flags import extract_bool_flags
+from cli.show.log_details import parse_log_details
 from cli.terminal.attached import DetachKeyDetector, parse_detach_keys
 from cli.terminal.frames import FrameDecoder
 from cli.terminal.pump import StreamPump

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from common import asyncio311
+from common.aio import asyncio311
 
 
 async def _suppress_cancellation() -> None:

@@ -4,37 +4,37 @@ import hashlib
 
 import pytest
 
-from common import backup
-from common.backup import BackupContent
 from common.errors import InvalidArgument, Unauthorized
+from common.protocol import cluster_backup
+from common.protocol.cluster_backup import BackupContent
 
 CONTENT = BackupContent(cluster_key=bytes(32), revision=7, state=b"the state")
 
 
 @pytest.fixture
 def plain() -> bytes:
-    return backup.pack_backup("cluster0", "2030-01-01T00:00:00+00:00", CONTENT)
+    return cluster_backup.pack_backup("cluster0", "2030-01-01T00:00:00+00:00", CONTENT)
 
 
 @pytest.fixture
 def sealed(plain: bytes, monkeypatch: pytest.MonkeyPatch) -> bytes:
-    monkeypatch.setattr(backup, "SCRYPT_COST", 2)
-    return backup.encrypt_backup(plain, b"pass")
+    monkeypatch.setattr(cluster_backup, "SCRYPT_COST", 2)
+    return cluster_backup.encrypt_backup(plain, b"pass")
 
 
 def test_plain_and_encrypted_backups_round_trip(plain: bytes, sealed: bytes) -> None:
-    assert backup.unpack_backup(plain) == CONTENT
+    assert cluster_backup.unpack_backup(plain) == CONTENT
     assert b"the state" not in sealed
-    assert backup.read_backup_header(sealed).cluster_id == "cluster0"
-    assert backup.decrypt_backup(sealed, b"pass") == plain
-    assert backup.decrypt_backup(plain, b"any") == plain
+    assert cluster_backup.read_backup_header(sealed).cluster_id == "cluster0"
+    assert cluster_backup.decrypt_backup(sealed, b"pass") == plain
+    assert cluster_backup.decrypt_backup(plain, b"any") == plain
 
 
 def test_wrong_passphrase_is_rejected(sealed: bytes) -> None:
     with pytest.raises(Unauthorized, match="this passphrase does not open the backup"):
-        backup.decrypt_backup(sealed, b"other")
+        cluster_backup.decrypt_backup(sealed, b"other")
     with pytest.raises(InvalidArgument, match="is sealed"):
-        backup.unpack_backup(sealed)
+        cluster_backup.unpack_backup(sealed)
 
 
 def test_any_modified_byte_or_truncation_is_detected(plain: bytes, sealed: bytes) -> None:
@@ -50,18 +50,18 @@ def test_any_modified_byte_or_truncation_is_detected(plain: bytes, sealed: bytes
 def test_non_backup_files_are_rejected() -> None:
     for foreign in (b"", b"PK\x03\x04", bytes(4096)):
         with pytest.raises(InvalidArgument, match="no backup of a cluster"):
-            backup.read_backup_header(foreign)
+            cluster_backup.read_backup_header(foreign)
 
 
 def test_newer_format_version_is_reported(plain: bytes) -> None:
     later = plain[:-32].replace(b"\xa6format\x01", b"\xa6format\x02")
     later += hashlib.sha256(later).digest()
     with pytest.raises(InvalidArgument, match="format 2"):
-        backup.read_backup_header(later)
+        cluster_backup.read_backup_header(later)
 
 
 def _try_decrypt(data: bytes) -> bytes | None:
     try:
-        return backup.decrypt_backup(data, b"pass")
+        return cluster_backup.decrypt_backup(data, b"pass")
     except (InvalidArgument, Unauthorized):
         return None

@@ -2,8 +2,8 @@
 
 from contextvars import copy_context
 
-from common import caller
-from common.caller import CALLER_HEADER, DAEMON, Caller
+from common.auth import caller
+from common.auth.caller import CALLER_HEADER, DAEMON, Caller
 
 
 def test_daemon_requests_have_no_caller_header():

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from common.dockerignore import IgnoreMatcher, decode_dockerignore, parse_dockerignore
 from common.errors import InvalidArgument
+from common.fs.dockerignore import IgnoreMatcher, decode_dockerignore, parse_dockerignore
 
 
 def excluded(lines: str, *paths: str) -> list[bool]:

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from common.durable import write_file
 from common.errors import InvalidArgument
+from common.fs.durable import write_file
 from common.ids import check_name, hex_id, object_id
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
+from common.api.filters import Filters
 from common.errors import InvalidArgument
-from common.filters import Filters
 
 
 def test_list_and_map_filter_formats_are_parsed() -> None:
@@ -52,7 +52,7 @@ def test_regex_size_and_matching_time_are_bounded(monkeypatch: pytest.MonkeyPatc
     for large in (r"\pL{1000}", r"\pL" * 2000):
         with pytest.raises(InvalidArgument, match="use fewer or"):
             Filters({"name": [large]}).matches_regex("name", "a")
-    monkeypatch.setattr("common.expressions._MAX_CPU_SECONDS", 0.0)
+    monkeypatch.setattr("common.text.regexes._MAX_CPU_SECONDS", 0.0)
     with pytest.raises(InvalidArgument, match="too long: use simpler ones"):
         Filters({"name": ["a.{50}X"]}).matches_regex("name", "ab" * 60)
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from common.errors import InvalidArgument
-from common.gitsource import GitSource, check_commit, context_directory, fetch_commands, is_download_url, parse_git
+from common.fs.gitsource import GitSource, check_commit, context_directory, fetch_commands, is_download_url, parse_git
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,6 @@
 """Tests mapping identity provider groups to roles."""
 
-from common.groups import parse_group_mapping, role_for_groups
+from common.auth.oidc_groups import parse_group_mapping, role_for_groups
 
 GRANTS = [
     *map(

@@ -11,7 +11,7 @@ import pytest
 from aiohttp import web
 from structlog.testing import capture_logs
 
-from common import http
+from common.api import http
 from common.errors import Conflict
 from tests.harness.wait import eventually
 

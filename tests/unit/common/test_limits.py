@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from common import given, limits
+from common import limits
+from common.api import input_limits
 from common.compose.names import STACK_LABEL
 from common.errors import InvalidArgument
 from common.limits import Limits
@@ -47,14 +48,14 @@ def test_values_added_by_shoal_or_the_image_do_not_count_toward_limits() -> None
     )
     config = complete_config(merge_image_config(asked, image), HostConfig(), "0" * 64)
     assert (len(config.env), len(config.labels)) == (2, 2)
-    given.check_container_input(asked.env, {**asked.labels, STACK_LABEL: "shop"}, [])
+    input_limits.check_container_input(asked.env, {**asked.labels, STACK_LABEL: "shop"}, [])
 
 
 def test_label_limit_applies_to_volume_mounts() -> None:
     limits.configure_limits({"labels": 3})
     mount = Mount(type="volume", target="/data", volume_options=VolumeOptions(labels={"a": "bcd"}))
     with pytest.raises(InvalidArgument, match="the labels have 4 characters, and the limit is 3"):
-        given.check_container_input([], {}, [mount])
+        input_limits.check_container_input([], {}, [mount])
 
 
 @pytest.mark.parametrize(

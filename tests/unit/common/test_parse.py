@@ -7,11 +7,11 @@ import pytest
 from hypothesis import HealthCheck, assume, given, settings
 from hypothesis import strategies as st
 
+from common.api.parse import parse_json
 from common.errors import InvalidArgument
 from common.model import SecretSpec, Service, ServiceSpec, Task, TaskSpec, TaskState
 from common.model.container import ContainerConfig, HostConfig, PortBinding
 from common.model.service import TaskRestartPolicy
-from common.parse import parse_json
 
 KNOWN_FIELDS = {field.encode_name.casefold() for field in msgspec.structs.fields(HostConfig)}
 

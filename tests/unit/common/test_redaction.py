@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from common.redaction import MASK, without_secrets
-from tests.unit.compose.specification import KEYS_BY_SECTION
+from common.auth.redaction import MASK, without_secrets
+from tests.unit.common.compose.specification import KEYS_BY_SECTION
 
 
 @pytest.mark.parametrize(

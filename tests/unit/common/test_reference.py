@@ -3,7 +3,7 @@
 import pytest
 
 from common.errors import InvalidArgument
-from common.reference import parse_reference
+from common.text.image_reference import parse_reference
 
 DIGEST = "sha256:" + "ab" * 32
 

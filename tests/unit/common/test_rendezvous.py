@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from common import rendezvous
-from common.rendezvous import Rendezvous
+from common.aio import rendezvous
+from common.aio.rendezvous import Rendezvous
 
 
 async def test_offer_reaches_early_and_late_waiters_and_is_taken_once(monkeypatch: pytest.MonkeyPatch) -> None:

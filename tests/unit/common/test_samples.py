@@ -2,7 +2,7 @@
 
 import pytest
 
-from common.notation.samples import parse_selector, sum_samples
+from common.notation.prometheus import parse_selector, sum_samples
 
 METRICS_TEXT = """# HELP jobs_waiting Jobs, "all" of them {queue="x"} 99
 # TYPE jobs_waiting gauge

@@ -5,7 +5,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from common.sending import no_delete_retry
+from common.net.client_middleware import no_delete_retry
 
 
 @pytest.mark.parametrize(("method", "times"), [("DELETE", 1), ("POST", 1), ("GET", 2)])

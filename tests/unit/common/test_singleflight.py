@@ -2,7 +2,7 @@
 
 import asyncio
 
-from common.singleflight import Singleflight
+from common.aio.singleflight import Singleflight
 
 
 async def test_callers_during_a_run_share_the_next_run() -> None:

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from common.errors import InvalidArgument
-from common.subids import FALLBACK_SUBID, Subids, resolve_subids
+from common.host.subids import FALLBACK_SUBID, Subids, resolve_subids
 
 USERS = "other:50000:65536\ndockremap:100000:1000\ndockremap:200000:65536\n0:300000:65536\nnobody:400000:65536\n"
 GROUPS = "dockremap:210000:65536\nroot:310000:65536\nteam:500000:65536\n"

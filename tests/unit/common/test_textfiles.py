@@ -5,8 +5,8 @@ import re
 
 import pytest
 
+from common.fs.textfiles import decode_text, settings_lines
 from common.limits import MAX_USER_FILE_SIZE
-from common.textfiles import decode_text, settings_lines
 
 TEXT = "a: Zoë\nb: 1\n"
 

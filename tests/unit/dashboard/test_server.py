@@ -12,8 +12,8 @@ from aiohttp.test_utils import TestServer
 from yarl import URL
 
 from cli.api.errors import CliError
-from cli.dashboard.daemon import open_daemon_proxy
-from cli.dashboard.entrance import TICKET_LIFETIME, BrowserAuth
+from cli.dashboard.auth import TICKET_LIFETIME, BrowserAuth
+from cli.dashboard.proxy import open_daemon_proxy
 from cli.dashboard.server import DashboardServer
 from cli.endpoint import parse_daemon_address
 

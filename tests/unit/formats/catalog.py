@@ -7,19 +7,15 @@ renames and moves like any other code.
 from typing import Any
 
 import cli.dashboard.server
-import common.backup
-import common.caller
-import common.checkup
-import common.doctor
+import common.auth.caller
 import common.identity.certificate
 import common.identity.identity
+import common.identity.manager_start
 import common.identity.requests
-import common.identity.start
 import common.identity.tls
 import common.identity.token
 import common.model.account
 import common.model.container
-import common.model.home
 import common.model.network
 import common.model.node
 import common.model.receiver
@@ -31,72 +27,79 @@ import common.model.stack
 import common.model.target
 import common.model.task
 import common.model.user
+import common.model.volume_placement
 import common.model.web
-import common.places
-import common.reach
-import common.registry
-import common.repository
-import common.saving
+import common.net.tunnel_api
+import common.protocol.attachment_api
+import common.protocol.backup_api
+import common.protocol.checkup
+import common.protocol.cluster_backup
+import common.protocol.doctor
+import common.protocol.gitops_api
+import common.protocol.registry_api
+import common.protocol.users_api
+import common.protocol.volume_references
+import common.protocol.wire
 import common.settings
-import common.users
-import common.volume_references
-import common.wire
 import manager.api.balance
-import manager.api.glance
-import manager.api.runs
+import manager.api.job_runs
+import manager.api.summaries
 import manager.api.swarm
 import manager.api.tokens
 import manager.api.users
 import manager.api.volumes
-import manager.backup.restoring
-import manager.ca.external
-import manager.certificates.account
-import manager.certificates.endpoints
-import manager.certificates.issuing
-import manager.etcd.heir
-import manager.etcd.keys
-import manager.etcd.loader
-import manager.etcd.log
-import manager.etcd.proposer
-import manager.etcd.wire
-import manager.logins.endpoints
-import manager.logins.helper
+import manager.auth.ca.external
+import manager.auth.oidc.provider
+import manager.controllers.certificates.account
+import manager.controllers.certificates.endpoints
+import manager.controllers.certificates.issuing
+import manager.controllers.notifications.destination
+import manager.controllers.notifications.endpoints
+import manager.controllers.notifications.formatting
+import manager.controllers.registry_credentials.credential_helper
+import manager.controllers.registry_credentials.endpoints
+import manager.dispatcher.p2p.index
+import manager.dispatcher.p2p.tracker
+import manager.dispatcher.remote.managers
+import manager.dispatcher.usage.points
 import manager.loops.base
 import manager.loops.rollout
 import manager.loops.workqueue
-import manager.migration.endpoints
-import manager.migration.places
-import manager.notices.endpoints
-import manager.notices.message
-import manager.notices.target
-import manager.raft.core.messages
-import manager.raft.core.state
-import manager.raft.core.types
-import manager.raft.joining
-import manager.raft.membership
-import manager.raft.node
-import manager.raft.numbers
-import manager.raft.peers.peers
-import manager.raft.peers.wire
-import manager.raft.wal
-import manager.remote.managers
-import manager.scheduler.usage
-import manager.sharing.index
-import manager.sharing.sharing
-import manager.signin.provider
+import manager.recovery.backup.restoring
+import manager.recovery.migration.endpoints
+import manager.recovery.migration.store_location
+import manager.scheduling.scheduler.usage
 import manager.stacks.plan
 import manager.state.audit
-import manager.state.logins
-import manager.state.tally
+import manager.state.cluster_credentials
+import manager.state.task_counts
+import manager.store.audit_trail
 import manager.store.base
 import manager.store.codec
+import manager.store.etcd.keys
+import manager.store.etcd.loader
+import manager.store.etcd.log
+import manager.store.etcd.proposer
+import manager.store.etcd.standby
+import manager.store.etcd.wire
 import manager.store.indices
-import manager.store.trail
+import manager.store.raft.core.messages
+import manager.store.raft.core.state
+import manager.store.raft.core.types
+import manager.store.raft.joining
+import manager.store.raft.membership
+import manager.store.raft.node
+import manager.store.raft.peers.peers
+import manager.store.raft.peers.wire
+import manager.store.raft.stats
+import manager.store.raft.wal
 import manager.store.transaction
-import manager.usage.points
 import manager.validation.swarm
-import shoal.stored
+import shoal.data_format
+import worker.agent.actions
+import worker.agent.base
 import worker.api.archive
+import worker.api.backup_targets
 import worker.api.backups
 import worker.api.build
 import worker.api.containers
@@ -104,68 +107,59 @@ import worker.api.dashboard
 import worker.api.execs
 import worker.api.networks
 import worker.api.swarm
-import worker.api.targets
+import worker.api.tunnel.listing
 import worker.api.volumes
-import worker.backups.backups
-import worker.backups.depot
-import worker.backups.elsewhere
-import worker.backups.retention
-import worker.backups.timing
-import worker.build.base
-import worker.build.cachemounts
-import worker.build.container
-import worker.build.dockerfile.instructions
-import worker.build.dockerfile.lines
-import worker.build.dockerfile.parse
-import worker.build.files.items
-import worker.build.files.mirror
-import worker.build.plan
-import worker.build.pruning
-import worker.build.runmounts
-import worker.build.runstep
-import worker.build.snapshot
-import worker.buildkit.attributes
-import worker.buildkit.definitions
-import worker.buildkit.exports
-import worker.buildkit.protobuf
-import worker.copies.entries
-import worker.copies.receiving
-import worker.copies.shelf
-import worker.copies.steps
-import worker.distribution.credentials
-import worker.distribution.pull
-import worker.engine.bundle.execspec
+import worker.builder.base
+import worker.builder.buildkit.attributes
+import worker.builder.buildkit.exports
+import worker.builder.buildkit.llb
+import worker.builder.buildkit.protobuf
+import worker.builder.cachemounts
+import worker.builder.container
+import worker.builder.dockerfile.instructions
+import worker.builder.dockerfile.lines
+import worker.builder.dockerfile.parse
+import worker.builder.files.file_metadata
+import worker.builder.files.mirror
+import worker.builder.plan
+import worker.builder.pruning
+import worker.builder.runmounts
+import worker.builder.runstep
+import worker.builder.snapshot
+import worker.engine.bundle.exec_spec
 import worker.engine.container.record
-import worker.engine.counted
-import worker.engine.lifecycle.logsending
+import worker.engine.lifecycle.log_forwarding
 import worker.engine.lifecycle.update
+import worker.engine.resource_usage
+import worker.host.cdi
+import worker.host.events
 import worker.images.base
 import worker.images.catalog
 import worker.images.config
+import worker.images.distribution.credentials
+import worker.images.distribution.pull
 import worker.images.layers
-import worker.images.loading
+import worker.images.load_archive
+import worker.images.registry.manifest_parser
 import worker.images.rootfs
-import worker.lease.promises
-import worker.lease.terms
-import worker.logdrivers.base
-import worker.logdrivers.connection
+import worker.membership.address_check
 import worker.membership.addresses
 import worker.membership.stand_in
-import worker.membership.whereabouts
 import worker.network.base
 import worker.network.checks
-import worker.network.doctor.obstacles
+import worker.network.doctor.foreign_firewalls
 import worker.network.firewall.firewall
 import worker.network.kernel.links
 import worker.network.kernel.rtnl
 import worker.network.model.live
 import worker.network.model.options
 import worker.network.model.records
-import worker.network.names.dns_link
 import worker.network.names.files
+import worker.network.names.resolver_supervisor
 import worker.network.overlay.forwarding
 import worker.network.overlay.overlays
 import worker.network.overlay.tunnels
+import worker.network.relay.wire
 import worker.network.sandbox.plumbing
 import worker.network.services.balance
 import worker.network.services.service_ports
@@ -173,22 +167,28 @@ import worker.network.services.vips
 import worker.network.wireguard.config
 import worker.network.wireguard.device
 import worker.network.wireguard.keys
-import worker.node.cdi
-import worker.node.events
-import worker.registry.manifest
-import worker.relay.wire
+import worker.proxy.accesslog
+import worker.proxy.plan
+import worker.proxy.proxy
+import worker.proxy.sites
+import worker.proxy.slots
 import worker.runtime.base
 import worker.runtime.layout
-import worker.session.actions
-import worker.session.base
-import worker.tunnel.listing
+import worker.runtime.logdrivers.base
+import worker.runtime.logdrivers.connection
+import worker.storage.backups.from_replica
+import worker.storage.backups.operations
+import worker.storage.backups.repo_store
+import worker.storage.backups.retention
+import worker.storage.backups.timing
+import worker.storage.fencing.deadline_file
+import worker.storage.fencing.peer_lease_server
+import worker.storage.replication.manifest
+import worker.storage.replication.receiver
+import worker.storage.replication.replica_store
+import worker.storage.replication.steps
 import worker.volumes.base
-import worker.volumes.notes
-import worker.web.accesslog
-import worker.web.plan
-import worker.web.proxy
-import worker.web.sites
-import worker.web.slots
+import worker.volumes.epoch_record
 
 # The objects of the store.
 STORED: dict[str, Any] = {
@@ -204,7 +204,7 @@ STORED: dict[str, Any] = {
     "stored user": common.model.user.User,
     "stored notification receiver": common.model.receiver.Receiver,
     "stored web certificate": common.model.web.WebCertificate,
-    "stored volume placement": common.model.home.VolumeHome,
+    "stored volume placement": common.model.volume_placement.VolumeHome,
     "stored backup target": common.model.target.BackupTarget,
     "stored registry account": common.model.account.RegistryAccount,
     "stored registry tag": common.model.registry.RegistryTag,
@@ -225,7 +225,7 @@ SHARED: dict[str, Any] = {
     "endpoint settings": common.model.container.EndpointSettings,
     "mount": common.model.shared.Mount,
     "web route": common.model.web.WebRoute,
-    "doctor finding": common.checkup.Finding,
+    "doctor finding": common.protocol.checkup.Finding,
     "node identity": common.identity.identity.Identity,
     "backup target credentials": common.model.target.Target,
     "lifecycle hook": common.model.service.Hook,
@@ -236,122 +236,122 @@ LOG: dict[str, Any] = {
     "log entry": manager.store.codec._Entry,
     "log snapshot": manager.store.codec._Snapshot,
     "audit record": manager.state.audit.AuditRecord,
-    "audit record prefix": manager.store.trail._CallerKey,
-    "sealed ACME order": manager.certificates.issuing.PendingOrder,
-    "sealed notification target": manager.notices.target.Destination,
-    "sealed registry login": manager.state.logins.RegistryLogin,
-    "Raft WAL record": manager.raft.wal.Record,
-    "Raft entry": manager.raft.core.types.Entry,
-    "Raft snapshot": manager.raft.core.types.Snapshot,
-    "Raft configuration": manager.raft.core.types.Config,
-    "etcd snapshot pointer": manager.etcd.keys.SnapshotPointer,
-    "etcd entry frame": manager.etcd.keys.Frame,
-    "cluster backup header": common.backup.BackupHeader,
-    "cluster backup body": common.backup.BackupContent,
-    "cluster backup state": common.backup.SnapshotOutline,
+    "audit record prefix": manager.store.audit_trail._CallerKey,
+    "sealed ACME order": manager.controllers.certificates.issuing.PendingOrder,
+    "sealed notification target": manager.controllers.notifications.destination.Destination,
+    "sealed registry login": manager.state.cluster_credentials.RegistryLogin,
+    "Raft WAL record": manager.store.raft.wal.Record,
+    "Raft entry": manager.store.raft.core.types.Entry,
+    "Raft snapshot": manager.store.raft.core.types.Snapshot,
+    "Raft configuration": manager.store.raft.core.types.Config,
+    "etcd snapshot pointer": manager.store.etcd.keys.SnapshotPointer,
+    "etcd entry frame": manager.store.etcd.keys.Frame,
+    "cluster backup header": common.protocol.cluster_backup.BackupHeader,
+    "cluster backup body": common.protocol.cluster_backup.BackupContent,
+    "cluster backup state": common.protocol.cluster_backup.SnapshotOutline,
 }
 
 # Messages between nodes, and between the processes of a node.
 MESSAGES: dict[str, Any] = {
-    "session message from a worker": common.wire.FromWorker,
-    "session message from a manager": common.wire.FromManager,
-    "session message tag": common.wire._MessageTag,
-    "assignments": common.wire.Assignments,
-    "Raft message": manager.raft.core.messages.Message,
-    "Raft stream hello": manager.raft.peers.wire.Hello,
-    "Raft stream welcome": manager.raft.peers.wire.Welcome,
-    "Raft snapshot transfer header": manager.raft.peers.wire.SnapshotHead,
-    "Raft join request": manager.raft.joining.RaftJoinRequest,
-    "Raft join response": manager.raft.joining.RaftJoinResponse,
-    "forwarded heartbeats": manager.remote.managers.NodeIdList,
-    "forwarded heartbeats response": manager.remote.managers.LeaderHeartbeatAck,
-    "forwarded usage request": manager.remote.managers.UsageRequest,
-    "forwarded blob inventory": manager.sharing.sharing.ForwardedReports,
-    "forwarded blob source request": manager.sharing.sharing.ForwardedSourceRequest,
-    "caller header": common.caller.Caller,
+    "session message from a worker": common.protocol.wire.FromWorker,
+    "session message from a manager": common.protocol.wire.FromManager,
+    "session message tag": common.protocol.wire._MessageTag,
+    "assignments": common.protocol.wire.Assignments,
+    "Raft message": manager.store.raft.core.messages.Message,
+    "Raft stream hello": manager.store.raft.peers.wire.Hello,
+    "Raft stream welcome": manager.store.raft.peers.wire.Welcome,
+    "Raft snapshot transfer header": manager.store.raft.peers.wire.SnapshotHead,
+    "Raft join request": manager.store.raft.joining.RaftJoinRequest,
+    "Raft join response": manager.store.raft.joining.RaftJoinResponse,
+    "forwarded heartbeats": manager.dispatcher.remote.managers.NodeIdList,
+    "forwarded heartbeats response": manager.dispatcher.remote.managers.LeaderHeartbeatAck,
+    "forwarded usage request": manager.dispatcher.remote.managers.UsageRequest,
+    "forwarded blob inventory": manager.dispatcher.p2p.tracker.ForwardedReports,
+    "forwarded blob source request": manager.dispatcher.p2p.tracker.ForwardedSourceRequest,
+    "caller header": common.auth.caller.Caller,
     "node join request": common.identity.requests.JoinRequest,
     "node certificate renewal request": common.identity.requests.RenewRequest,
     "node certificate response": common.identity.requests.CertificateResponse,
-    "manager start message": common.identity.start.ManagerStart,
+    "manager start message": common.identity.manager_start.ManagerStart,
     "manager idle status": manager.api.swarm.LegacyIdleStatus,
-    "cluster restore request": common.backup.PrepareRestoreRequest,
-    "collected doctor findings": common.checkup.ClusterCheckup,
-    "network attachment request": common.places.AttachRequest,
-    "network attachment response": common.places.AttachResponse,
-    "network detachment request": common.places.DetachRequest,
-    "network lookup request": common.places.NetworkLookupRequest,
-    "network lookup response": common.places.NetworkLookupResponse,
-    "node location": common.reach.NodeLocation,
-    "container location": common.reach.ContainerLocation,
-    "container lookup response": worker.tunnel.listing._ContainerRef,
-    "node usage sample": worker.engine.counted.UsageSample,
-    "Git fetch request": common.repository.FetchProjectRequest,
-    "Git fetch response": common.repository.FetchProjectResponse,
-    "volume reference query": common.volume_references.ReferenceQuery,
-    "backup site request": common.saving.BackupSiteRequest,
-    "backup site response": common.saving.BackupSite,
-    "volume restored report": common.saving.RestoredVolume,
-    "backup from replica request": worker.backups.elsewhere.ReplicaBackupRequest,
-    "user list update": common.users.UsersUpdate,
-    "credential use report": common.users.CredentialUseReport,
-    "dashboard token request": common.users.DashboardTokenRequest,
-    "dashboard token response": common.users.DashboardToken,
-    "server certificate request": common.users.ServerCertificateRequest,
-    "peer lease request": worker.lease.promises.PromiseRequest,
-    "replica state response": worker.copies.receiving.ReplicaStateResponse,
-    "replica commit": worker.copies.shelf.SyncCommit,
-    "replication step": worker.copies.steps.AnyStep,
-    "relay configuration": worker.relay.wire.RelayConfig,
-    "relay response": worker.relay.wire.RelayResponse,
-    "registry manifest lookup": common.registry.FindManifest,
-    "registry manifest lookup response": common.registry.FoundManifest,
-    "registry blob lookup": common.registry.FindBlob,
-    "registry blob lookup response": common.registry.FoundBlob,
-    "registry blob upload": common.registry.PutBlob,
-    "registry blob mount": common.registry.MountBlob,
-    "registry manifest upload": common.registry.PutManifest,
-    "registry manifest upload response": common.registry.MissingDigests,
-    "registry deletion": common.registry.DeleteRequest,
-    "registry deletion response": common.registry.DeleteResult,
-    "registry listing": common.registry.ListRequest,
-    "registry listing response": common.registry.NameList,
-    "registry referrers lookup": common.registry.FindReferrers,
-    "registry referrers lookup response": common.registry.Referrers,
-    "registry held blobs report": common.registry.HeldContent,
-    "registry replication check": common.registry.CheckReplication,
-    "registry replication check response": common.registry.ReplicationStatus,
-    "registry sources lookup": common.registry.FindSources,
-    "registry sources lookup response": common.registry.Sources,
+    "cluster restore request": common.protocol.cluster_backup.PrepareRestoreRequest,
+    "collected doctor findings": common.protocol.checkup.ClusterCheckup,
+    "network attachment request": common.protocol.attachment_api.AttachRequest,
+    "network attachment response": common.protocol.attachment_api.AttachResponse,
+    "network detachment request": common.protocol.attachment_api.DetachRequest,
+    "network lookup request": common.protocol.attachment_api.NetworkLookupRequest,
+    "network lookup response": common.protocol.attachment_api.NetworkLookupResponse,
+    "node location": common.net.tunnel_api.NodeLocation,
+    "container location": common.net.tunnel_api.ContainerLocation,
+    "container lookup response": worker.api.tunnel.listing._ContainerRef,
+    "node usage sample": worker.engine.resource_usage.UsageSample,
+    "Git fetch request": common.protocol.gitops_api.FetchProjectRequest,
+    "Git fetch response": common.protocol.gitops_api.FetchProjectResponse,
+    "volume reference query": common.protocol.volume_references.ReferenceQuery,
+    "backup site request": common.protocol.backup_api.BackupSiteRequest,
+    "backup site response": common.protocol.backup_api.BackupSite,
+    "volume restored report": common.protocol.backup_api.RestoredVolume,
+    "backup from replica request": worker.storage.backups.from_replica.ReplicaBackupRequest,
+    "user list update": common.protocol.users_api.UsersUpdate,
+    "credential use report": common.protocol.users_api.CredentialUseReport,
+    "dashboard token request": common.protocol.users_api.DashboardTokenRequest,
+    "dashboard token response": common.protocol.users_api.DashboardToken,
+    "server certificate request": common.protocol.users_api.ServerCertificateRequest,
+    "peer lease request": worker.storage.fencing.peer_lease_server.PromiseRequest,
+    "replica state response": worker.storage.replication.receiver.ReplicaStateResponse,
+    "replica commit": worker.storage.replication.replica_store.SyncCommit,
+    "replication step": worker.storage.replication.steps.AnyStep,
+    "relay configuration": worker.network.relay.wire.RelayConfig,
+    "relay response": worker.network.relay.wire.RelayResponse,
+    "registry manifest lookup": common.protocol.registry_api.FindManifest,
+    "registry manifest lookup response": common.protocol.registry_api.FoundManifest,
+    "registry blob lookup": common.protocol.registry_api.FindBlob,
+    "registry blob lookup response": common.protocol.registry_api.FoundBlob,
+    "registry blob upload": common.protocol.registry_api.PutBlob,
+    "registry blob mount": common.protocol.registry_api.MountBlob,
+    "registry manifest upload": common.protocol.registry_api.PutManifest,
+    "registry manifest upload response": common.protocol.registry_api.MissingDigests,
+    "registry deletion": common.protocol.registry_api.DeleteRequest,
+    "registry deletion response": common.protocol.registry_api.DeleteResult,
+    "registry listing": common.protocol.registry_api.ListRequest,
+    "registry listing response": common.protocol.registry_api.NameList,
+    "registry referrers lookup": common.protocol.registry_api.FindReferrers,
+    "registry referrers lookup response": common.protocol.registry_api.Referrers,
+    "registry held blobs report": common.protocol.registry_api.HeldContent,
+    "registry replication check": common.protocol.registry_api.CheckReplication,
+    "registry replication check response": common.protocol.registry_api.ReplicationStatus,
+    "registry sources lookup": common.protocol.registry_api.FindSources,
+    "registry sources lookup response": common.protocol.registry_api.Sources,
 }
 
 # Files on disk.
 FILES: dict[str, Any] = {
     "settings": common.settings.Settings,
-    "data directory stamp": shoal.stored.FormatStamp,
+    "data directory stamp": shoal.data_format.FormatStamp,
     "sealed node keys": common.identity.identity.Keys,
     "stand-in certificate file": worker.membership.stand_in.StandInCertificate,
-    "store location file": manager.migration.places.StoreLocation,
-    "usage history file": manager.usage.points.UsagePoint,
+    "store location file": manager.recovery.migration.store_location.StoreLocation,
+    "usage history file": manager.dispatcher.usage.points.UsagePoint,
     "container record file": worker.engine.container.record.ContainerRecord,
     "container state file": worker.engine.container.record.ContainerState,
     "container launch file": worker.runtime.base.LaunchSpec,
-    "log driver position file": worker.engine.lifecycle.logsending.LogCursor,
+    "log driver position file": worker.engine.lifecycle.log_forwarding.LogCursor,
     "image record file": worker.images.catalog.ImageRecord,
     "layer record file": worker.images.layers.Layer,
     "root file system record file": worker.images.rootfs.RootfsRecord,
     "volume record file": worker.volumes.base.VolumeInfo,
-    "volume placement file": worker.volumes.notes.EpochRecord,
-    "replica metadata file": worker.copies.shelf.ReplicaMetadata,
-    "replica file list entry": worker.copies.entries.ManifestEntry,
-    "granted leases file": worker.lease.promises.StoredPromises,
-    "fencing deadline file": worker.lease.terms.FencingDeadline,
-    "backup plan status file": worker.backups.timing.BackupStatus,
+    "volume placement file": worker.volumes.epoch_record.EpochRecord,
+    "replica metadata file": worker.storage.replication.replica_store.ReplicaMetadata,
+    "replica file list entry": worker.storage.replication.manifest.ManifestEntry,
+    "granted leases file": worker.storage.fencing.peer_lease_server.StoredPromises,
+    "fencing deadline file": worker.storage.fencing.deadline_file.FencingDeadline,
+    "backup plan status file": worker.storage.backups.timing.BackupStatus,
     "network sandbox file": worker.network.model.records.SandboxRecord,
     "WireGuard keyring file": worker.network.wireguard.keys.Keyring,
-    "build cache mount file": worker.build.cachemounts.CacheMount,
-    "build snapshot file": worker.build.snapshot.Snapshot,
-    "build context mirror item": worker.build.files.items.FileMetadata,
-    "build context mirror state": worker.build.files.mirror._MirrorState,
+    "build cache mount file": worker.builder.cachemounts.CacheMount,
+    "build snapshot file": worker.builder.snapshot.Snapshot,
+    "build context mirror item": worker.builder.files.file_metadata.FileMetadata,
+    "build context mirror state": worker.builder.files.mirror._MirrorState,
 }
 
 # Requests and responses of the API.
@@ -359,90 +359,90 @@ API: dict[str, Any] = {
     "container create request": worker.api.containers.ContainerCreateRequest,
     "container update request": worker.engine.lifecycle.update.UpdateRequest,
     "container file removal request": worker.api.archive._RemovePathsRequest,
-    "exec create request": worker.engine.bundle.execspec.ExecRequest,
+    "exec create request": worker.engine.bundle.exec_spec.ExecRequest,
     "exec start request": worker.api.execs._ExecStartRequest,
-    "engine event": worker.node.events.EngineEvent,
+    "engine event": worker.host.events.EngineEvent,
     "build output option": worker.api.build.BuildOutputSpec,
-    "build event": worker.build.base.BuildEvent,
-    "registry credentials header": worker.distribution.credentials.Credentials,
+    "build event": worker.builder.base.BuildEvent,
+    "registry credentials header": worker.images.distribution.credentials.Credentials,
     "network inspect response": common.model.network.NetworkInspect,
     "network connect request": worker.api.networks.ConnectRequest,
     "network disconnect request": worker.api.networks.DisconnectRequest,
     "network prune response": worker.api.networks._PruneResponse,
-    "network doctor request": common.doctor.DiagnosisRequest,
-    "network doctor response": common.doctor.Diagnosis,
-    "doctor request": common.checkup.CheckupRequest,
-    "doctor response": common.checkup.Checkup,
-    "node absence response": common.checkup.StopImpact,
+    "network doctor request": common.protocol.doctor.DiagnosisRequest,
+    "network doctor response": common.protocol.doctor.Diagnosis,
+    "doctor request": common.protocol.checkup.CheckupRequest,
+    "doctor response": common.protocol.checkup.Checkup,
+    "node absence response": common.protocol.checkup.StopImpact,
     "volume create request": worker.api.volumes.VolumeCreateRequest,
     "volume move request": manager.api.volumes.MoveVolumeRequest,
     "volume settings request": manager.api.volumes.VolumeSettingsRequest,
     "volume backup request": worker.api.backups.BackupRequest,
     "volume snapshots request": worker.api.backups.SnapshotsRequest,
-    "volume snapshot": worker.backups.backups.BackupSnapshot,
+    "volume snapshot": worker.storage.backups.operations.BackupSnapshot,
     "volume restore request": worker.api.backups.RestoreRequest,
     "backup check request": worker.api.backups.CheckRequest,
-    "backup target create request": worker.api.targets.TargetRequest,
-    "backup target create response": worker.api.targets.TargetCreatedResponse,
-    "backup target list item": worker.api.targets.TargetSummary,
+    "backup target create request": worker.api.backup_targets.TargetRequest,
+    "backup target create response": worker.api.backup_targets.TargetCreatedResponse,
+    "backup target list item": worker.api.backup_targets.TargetSummary,
     "swarm init request": manager.validation.swarm.InitRequest,
     "swarm join request": worker.api.swarm.JoinRequest,
     "swarm unlock request": worker.api.swarm.UnlockRequest,
     "join tokens": common.model.node.JoinTokens,
-    "store migration request": manager.migration.endpoints.MigrateRequest,
+    "store migration request": manager.recovery.migration.endpoints.MigrateRequest,
     "rebalance request": manager.api.balance.RebalanceRequest,
-    "job run request": manager.api.runs.RunRequest,
+    "job run request": manager.api.job_runs.RunRequest,
     "stack plan": manager.stacks.plan.Plan,
-    "watched node": manager.api.glance.NodeSummary,
-    "watched service": manager.api.glance.ServiceSummary,
-    "watched task": manager.api.glance.TaskSummary,
-    "watched stack": manager.api.glance.StackSummary,
+    "watched node": manager.api.summaries.NodeSummary,
+    "watched service": manager.api.summaries.ServiceSummary,
+    "watched task": manager.api.summaries.TaskSummary,
+    "watched stack": manager.api.summaries.StackSummary,
     "user create request": manager.api.users.CreateUserRequest,
     "user update request": manager.api.users.UpdateUserRequest,
     "user credential request": manager.api.users.IssueCredentialRequest,
     "user credential response": manager.api.users.IssuedCredential,
     "token create request": manager.api.tokens.CreateTokenRequest,
-    "OIDC provider response": common.users.ProviderInfo,
-    "OIDC sign-in request": common.users.SignInRequest,
-    "OIDC sign-in response": common.users.SignInResponse,
-    "web settings request": manager.certificates.endpoints.WebSettingsRequest,
-    "registry account request": manager.logins.endpoints.RegistryLoginRequest,
-    "registry settings request": common.registry.ConfigureRequest,
-    "registry garbage collection request": common.registry.CollectGarbage,
-    "registry garbage collection response": common.registry.CollectionResult,
-    "registry usage response": common.registry.RegistryUsage,
-    "notification receiver request": manager.notices.endpoints.CreateReceiverRequest,
-    "notification webhook body": manager.notices.message.Notification,
+    "OIDC provider response": common.protocol.users_api.ProviderInfo,
+    "OIDC sign-in request": common.protocol.users_api.SignInRequest,
+    "OIDC sign-in response": common.protocol.users_api.SignInResponse,
+    "web settings request": manager.controllers.certificates.endpoints.WebSettingsRequest,
+    "registry account request": manager.controllers.registry_credentials.endpoints.RegistryLoginRequest,
+    "registry settings request": common.protocol.registry_api.ConfigureRequest,
+    "registry garbage collection request": common.protocol.registry_api.CollectGarbage,
+    "registry garbage collection response": common.protocol.registry_api.CollectionResult,
+    "registry usage response": common.protocol.registry_api.RegistryUsage,
+    "notification receiver request": manager.controllers.notifications.endpoints.CreateReceiverRequest,
+    "notification webhook body": manager.controllers.notifications.formatting.Notification,
     "dashboard ticket request": cli.dashboard.server.LoginRequest,
     "dashboard compose file request": worker.api.dashboard.ComposeTextRequest,
-    "task action metric label": worker.session.actions.ActionKind,
+    "task action metric label": worker.agent.actions.ActionKind,
 }
 
 # Formats that other programs define. A newly read field of theirs may be required.
 EXTERNAL: dict[str, Any] = {
-    "Dockerfile parser directives": worker.build.dockerfile.lines.Directives,
+    "Dockerfile parser directives": worker.builder.dockerfile.lines.Directives,
     "OCI image config": worker.images.config.ImageConfig,
     "OCI image manifest": worker.images.config.Manifest,
-    "OCI index of a pull": worker.distribution.pull.ImageIndex,
-    "OCI index of an archive": worker.images.loading._Index,
-    "OCI manifest of a push": worker.registry.manifest._Document,
+    "OCI index of a pull": worker.images.distribution.pull.ImageIndex,
+    "OCI index of an archive": worker.images.load_archive._Index,
+    "OCI manifest of a push": worker.images.registry.manifest_parser._Document,
     "OCI runtime config": worker.runtime.layout._OciConfig,
-    "Docker archive manifest": worker.images.loading._DockerImage,
-    "Docker credential helper response": manager.logins.helper._HelperResponse,
-    "CDI spec": worker.node.cdi.CdiFile,
-    "CFSSL response": manager.ca.external._SignResponse,
-    "OIDC discovery document": manager.signin.provider.DiscoveryDocument,
-    "OIDC token response": manager.signin.provider._TokenResponse,
-    "etcd range response": manager.etcd.wire.RangeResponse,
-    "etcd transaction response": manager.etcd.wire.TxnResponse,
-    "etcd lease response": manager.etcd.wire.Lease,
-    "etcd keepalive response": manager.etcd.wire.KeepAliveResponse,
-    "etcd watch response": manager.etcd.wire.WatchLine,
-    "etcd error response": manager.etcd.wire.ErrorResponse,
-    "restic snapshot": worker.backups.backups._ResticSnapshot,
-    "restic snapshot for retention": worker.backups.retention._Snapshot,
-    "restic forget result": worker.backups.retention._ForgetGroup,
-    "restic REST file listing": worker.backups.depot.RepoFile,
+    "Docker archive manifest": worker.images.load_archive._DockerImage,
+    "Docker credential helper response": manager.controllers.registry_credentials.credential_helper._HelperResponse,
+    "CDI spec": worker.host.cdi.CdiFile,
+    "CFSSL response": manager.auth.ca.external._SignResponse,
+    "OIDC discovery document": manager.auth.oidc.provider.DiscoveryDocument,
+    "OIDC token response": manager.auth.oidc.provider._TokenResponse,
+    "etcd range response": manager.store.etcd.wire.RangeResponse,
+    "etcd transaction response": manager.store.etcd.wire.TxnResponse,
+    "etcd lease response": manager.store.etcd.wire.Lease,
+    "etcd keepalive response": manager.store.etcd.wire.KeepAliveResponse,
+    "etcd watch response": manager.store.etcd.wire.WatchLine,
+    "etcd error response": manager.store.etcd.wire.ErrorResponse,
+    "restic snapshot": worker.storage.backups.operations._ResticSnapshot,
+    "restic snapshot for retention": worker.storage.backups.retention._Snapshot,
+    "restic forget result": worker.storage.backups.retention._ForgetGroup,
+    "restic REST file listing": worker.storage.backups.repo_store.RepoFile,
 }
 
 ROOTS = {**STORED, **SHARED, **LOG, **MESSAGES, **FILES, **API, **EXTERNAL}
@@ -452,30 +452,30 @@ INTERNAL: tuple[type, ...] = (
     common.identity.certificate.Certificate,
     common.identity.tls.Peer,
     common.identity.token.JoinToken,
-    manager.backup.restoring.RestoredState,
-    manager.certificates.account.AcmeAccount,
-    manager.etcd.heir.Incumbent,
-    manager.etcd.loader.CommittedFrame,
-    manager.etcd.loader.LoadedLog,
-    manager.etcd.log.EtcdLogOptions,
-    manager.etcd.log._Components,
-    manager.etcd.proposer.Proposal,
+    manager.recovery.backup.restoring.RestoredState,
+    manager.controllers.certificates.account.AcmeAccount,
+    manager.store.etcd.standby.Incumbent,
+    manager.store.etcd.loader.CommittedFrame,
+    manager.store.etcd.loader.LoadedLog,
+    manager.store.etcd.log.EtcdLogOptions,
+    manager.store.etcd.log._Components,
+    manager.store.etcd.proposer.Proposal,
     manager.loops.base.Requeue,
     manager.loops.rollout.SlotProgress,
     manager.loops.workqueue.Batch,
-    manager.raft.core.state.Settings,
-    manager.raft.core.state.ReadState,
-    manager.raft.core.state.Ready,
-    manager.raft.core.state.PendingRead,
-    manager.raft.core.types.PersistedState,
-    manager.raft.membership.Member,
-    manager.raft.node.RaftOptions,
-    manager.raft.numbers.RaftStats,
-    manager.raft.peers.peers.TransportRuntime,
-    manager.raft.peers.peers.TransportStats,
-    manager.scheduler.usage.NodeLoad,
-    manager.sharing.index.SourceChoice,
-    manager.state.tally.TaskCounts,
+    manager.store.raft.core.state.Settings,
+    manager.store.raft.core.state.ReadState,
+    manager.store.raft.core.state.Ready,
+    manager.store.raft.core.state.PendingRead,
+    manager.store.raft.core.types.PersistedState,
+    manager.store.raft.membership.Member,
+    manager.store.raft.node.RaftOptions,
+    manager.store.raft.stats.RaftStats,
+    manager.store.raft.peers.peers.TransportRuntime,
+    manager.store.raft.peers.peers.TransportStats,
+    manager.scheduling.scheduler.usage.NodeLoad,
+    manager.dispatcher.p2p.index.SourceChoice,
+    manager.state.task_counts.TaskCounts,
     manager.store.base.Put,
     manager.store.base.Delete,
     manager.store.base.ObjectChange,
@@ -483,45 +483,45 @@ INTERNAL: tuple[type, ...] = (
     manager.store.indices.Index,
     manager.store.transaction.Edit,
     manager.store.transaction.Transaction,
-    worker.build.base.BuildContext,
-    worker.build.base.BuildRequest,
-    worker.build.container.RunCommand,
-    worker.build.dockerfile.instructions.Instruction,
-    worker.build.dockerfile.instructions.Command,
-    worker.build.dockerfile.instructions.RunMount,
-    worker.build.dockerfile.lines.Heredoc,
-    worker.build.dockerfile.lines.LogicalLine,
-    worker.build.dockerfile.parse.Dockerfile,
-    worker.build.plan.Stage,
-    worker.build.plan.BuildPlan,
-    worker.build.pruning.CacheRecord,
-    worker.build.runmounts.PreparedMounts,
-    worker.build.runstep._Script,
-    worker.build.snapshot.LayerStack,
-    worker.buildkit.attributes.FrontendOptions,
-    worker.buildkit.definitions.RemoteSource,
-    worker.buildkit.exports.Export,
-    worker.buildkit.protobuf.Message,  # encoded by field number
+    worker.builder.base.BuildContext,
+    worker.builder.base.BuildRequest,
+    worker.builder.container.RunCommand,
+    worker.builder.dockerfile.instructions.Instruction,
+    worker.builder.dockerfile.instructions.Command,
+    worker.builder.dockerfile.instructions.RunMount,
+    worker.builder.dockerfile.lines.Heredoc,
+    worker.builder.dockerfile.lines.LogicalLine,
+    worker.builder.dockerfile.parse.Dockerfile,
+    worker.builder.plan.Stage,
+    worker.builder.plan.BuildPlan,
+    worker.builder.pruning.CacheRecord,
+    worker.builder.runmounts.PreparedMounts,
+    worker.builder.runstep._Script,
+    worker.builder.snapshot.LayerStack,
+    worker.builder.buildkit.attributes.FrontendOptions,
+    worker.builder.buildkit.llb.RemoteSource,
+    worker.builder.buildkit.exports.Export,
+    worker.builder.buildkit.protobuf.Message,  # encoded by field number
     worker.images.base.Image,
     worker.images.base.FileChange,
-    worker.logdrivers.base.LogSource,
-    worker.logdrivers.connection.LogServerAddress,
+    worker.runtime.logdrivers.base.LogSource,
+    worker.runtime.logdrivers.connection.LogServerAddress,
     worker.membership.addresses.NodeAddresses,
-    worker.membership.whereabouts.AddressCheckResult,
+    worker.membership.address_check.AddressCheckResult,
     worker.network.base.Sandbox,
     worker.network.base.LocalNodeInfo,
     worker.network.base.NetworkRef,
     worker.network.checks.NftTable,
     worker.network.checks.Check,
     worker.network.checks.Resource,
-    worker.network.doctor.obstacles.BlockingChain,
+    worker.network.doctor.foreign_firewalls.BlockingChain,
     worker.network.firewall.firewall.PortForward,
     worker.network.kernel.links.BridgeSpec,
     worker.network.kernel.rtnl.Link,
     worker.network.model.live.BridgeRules,
     worker.network.model.options.BridgeOptions,
-    worker.network.names.dns_link.SandboxDnsConfig,
-    worker.network.names.dns_link.ResolverCallbacks,
+    worker.network.names.resolver_supervisor.SandboxDnsConfig,
+    worker.network.names.resolver_supervisor.ResolverCallbacks,
     worker.network.names.files.ResolvConf,
     worker.network.overlay.forwarding.ForwardingEntries,
     worker.network.overlay.overlays.OverlayState,
@@ -540,19 +540,19 @@ INTERNAL: tuple[type, ...] = (
     worker.network.wireguard.device.DeviceSpec,
     worker.network.wireguard.device.AppliedDevice,
     worker.network.wireguard.device.ObservedDevice,
-    worker.node.cdi.CdiDevices,
-    worker.registry.manifest.ManifestInfo,
+    worker.host.cdi.CdiDevices,
+    worker.images.registry.manifest_parser.ManifestInfo,
     worker.runtime.base.ExitStatus,
     worker.runtime.base.ExecSpec,
     worker.runtime.base.LogLine,
-    worker.session.actions.TaskAction,
-    worker.session.actions.ActionResult,
-    worker.session.base.ObservedContainer,
-    worker.web.accesslog.LogNames,
-    worker.web.plan.ProxyInputs,
-    worker.web.plan.ProxyPlan,
-    worker.web.proxy.DesiredProxyState,
-    worker.web.sites.ServicePool,
-    worker.web.sites.Site,
-    worker.web.slots.ServerSlot,
+    worker.agent.actions.TaskAction,
+    worker.agent.actions.ActionResult,
+    worker.agent.base.ObservedContainer,
+    worker.proxy.accesslog.LogNames,
+    worker.proxy.plan.ProxyInputs,
+    worker.proxy.plan.ProxyPlan,
+    worker.proxy.proxy.DesiredProxyState,
+    worker.proxy.sites.ServicePool,
+    worker.proxy.sites.Site,
+    worker.proxy.slots.ServerSlot,
 )

@@ -15,7 +15,7 @@ from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from common.metrics import MetricsPage
+from common.api.metrics import MetricsPage
 
 PACKAGES = ("cli", "common", "manager", "shoal", "worker")
 _REPOSITORY = Path(__file__).parents[3]
@@ -65,7 +65,8 @@ class SourceScan:
             source = file.read_text()
             location = str(file.relative_to(_REPOSITORY))
             if file.stem == "__main__" or '__name__ == "__main__"' in source:
-                self.literals["entry point"].append(Literal(frozenset([name.removesuffix(".__main__")]), location))
+                entry_point = name.removesuffix(".__main__").replace("worker.compat.", "worker.")
+                self.literals["entry point"].append(Literal(frozenset([entry_point]), location))
             if file.stem != "__main__":
                 self.modules.append(importlib.import_module(name))
                 _ModuleScanner(self, self.modules[-1], location).scan(ast.parse(source))

@@ -17,26 +17,27 @@ import msgspec
 from msgspec.structs import fields, replace
 
 from cli.commands.cluster import verify
-from common import rights, wire
+from common.api.metrics import MetricsPage
+from common.auth import route_policy
 from common.errors import NotFound
-from common.metrics import MetricsPage
 from common.model import EPOCH, Config, Network, Node, Secret, Service, Task
-from common.model.beyond import SUPPORTED_FEATURES
+from common.model.feature_gates import SUPPORTED_FEATURES
+from common.protocol import wire
 from common.template.functions import DOCKER_FUNCTIONS
 from manager.api import events, watch
-from manager.etcd.keys import KeyLayout, part_key
 from manager.metrics import MetricsEndpoint
-from manager.stacks import removing
+from manager.stacks import teardown
 from manager.state import audit, lookup
 from manager.store import codec
 from manager.store.base import Delete, Event, ObjectChange, Put
-from manager.store.foreign import UnknownFields
+from manager.store.etcd.keys import KeyLayout, part_key
 from manager.store.tables import Tables
+from manager.store.unknown_fields import UnknownFields
 from manager.store.view import LiveView
 from shoal import settings
 from tests.unit.formats.catalog import STORED
-from worker.distribution.credentials import Credentials, encode_auth_header
-from worker.session import assignments
+from worker.agent import assignments
+from worker.images.distribution.credentials import Credentials, encode_auth_header
 
 _REPOSITORY = Path(__file__).parents[3]
 
@@ -88,7 +89,7 @@ def _list_api_kinds() -> Iterator[str]:
                 yield f"{name}: error {error.message}"
         if kind in (Network, Secret, Config):
             member = replace(stored, spec=replace(stored.spec, name="x", labels={"com.docker.stack.namespace": "x"}))
-            for step in removing.plan_stack_removal(_create_view(member), "x")[1]:
+            for step in teardown.plan_stack_removal(_create_view(member), "x")[1]:
                 yield f"{name}: plan step {step.kind}"
 
 
@@ -153,7 +154,7 @@ def _list_child_response_keys() -> Iterator[str]:
         job = {"do": "survey", "folder": f"{directory}/diff", "room": directory, "key": "00" * 16}
         job |= {"known": None, "others": [], "timeless": False, "awaited": False}
         order = json.dumps({"new": f"{directory}/list", "urgent": False}).encode()
-        for response in _run_child("worker.copies.child", job, order):
+        for response in _run_child("worker.storage.replication.child", job, order):
             yield from (f"survey: {key}" for key in response.get("seen", ()))
 
 
@@ -164,7 +165,7 @@ PROBES: dict[str, Callable[[], Iterable[str]]] = {
     "feature strings": lambda: SUPPORTED_FEATURES,
     "kinds of removed assignments": _list_removable_assignments,
     "etcd keys": _list_etcd_keys,
-    "Engine API routes": lambda: rights.ROUTE_POLICY,
+    "Engine API routes": lambda: route_policy.ROUTE_POLICY,
     "X-Registry-Auth keys": _list_registry_auth_keys,
     "environment variables of settings": _list_environment_variables,
     "template functions": lambda: DOCKER_FUNCTIONS,

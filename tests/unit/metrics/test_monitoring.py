@@ -12,30 +12,30 @@ import pytest
 import yaml
 from aiohttp.test_utils import make_mocked_request
 
-from common import http
+from common.api import http
 from common.identity.identity import Identity
 from common.model import Autoscale, BackupPlan, Cluster, Node, Service, ServiceMode, ServiceSpec, Task, TaskState
 from common.model.node import NodeDescription, NodeStatus
 from common.model.service import JobRun, JobStatus, ReplicatedJob, ScalingStatus, Schedule
 from common.model.task import TaskStatus
 from common.settings import Settings
+from manager.controllers.members import StandaloneGroup
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.loops.all import all_loops
 from manager.loops.driver import LoopDriver
-from manager.members import StandaloneGroup
 from manager.metrics import LatencyHistograms, MetricsEndpoint
-from manager.raft.numbers import RaftStats
-from manager.raft.peers.peers import TransportStats
 from manager.store.base import Put, StoredObject
 from manager.store.memory_log import MemoryLog
+from manager.store.raft.peers.peers import TransportStats
+from manager.store.raft.stats import RaftStats
 from manager.store.store import open_store
 from tests.harness.certificates import CertificateAuthority
+from worker.agent.metrics import SessionMetrics as SessionMeasures
 from worker.api import metrics as workers
-from worker.backups import telling
-from worker.backups.plans import ActivePlan
-from worker.backups.timing import BackupStatus
-from worker.session.measures import SessionMetrics as SessionMeasures
-from worker.web.proxy import WebProxy
+from worker.proxy.proxy import WebProxy
+from worker.storage.backups import status
+from worker.storage.backups.scheduler import ActivePlan
+from worker.storage.backups.timing import BackupStatus
 
 MONITORING_DIR = Path(__file__).parents[3] / "packaging" / "monitoring"
 PANELS: list[dict[str, Any]] = json.loads((MONITORING_DIR / "dashboard.json").read_text())["panels"]
@@ -74,7 +74,7 @@ async def node_metrics(folder: Path, identity: Identity, refused: int = 0, certi
     app = http.create_application()
     app[http.ERROR_COUNTS][404] += refused
     made = workers.MetricsEndpoint(
-        engine, manager, membership, SessionMeasures(), telling.backup_metrics(BACKUP_STATUS).render
+        engine, manager, membership, SessionMeasures(), status.backup_metrics(BACKUP_STATUS).render
     )
     body = (await made.scrape(make_mocked_request("GET", "/metrics", app=app))).body
     assert isinstance(body, bytes)

@@ -5,7 +5,7 @@ import sys
 
 from prometheus_client.parser import text_string_to_metric_families as parse
 
-from common.metrics import Histogram, MetricsPage
+from common.api.metrics import Histogram, MetricsPage
 
 
 def test_metrics_page_round_trips_through_the_prometheus_parser() -> None:

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from common import kernel_limits, needs
 from common.errors import InvalidArgument
+from common.host import kernel_limits, requirements
 from common.settings import Settings
 from shoal.install import command, steps
 
@@ -181,17 +181,17 @@ def test_daemon_reports_all_missing_dependencies_together(
 ) -> None:
     machine.has("apt-get")
     monkeypatch.setattr(
-        needs,
+        requirements,
         "REQUIREMENTS",
-        (*needs.REQUIREMENTS, needs.Requirement("libnone.so.9", "", "libnone9", "none", vital=True)),
+        (*requirements.REQUIREMENTS, requirements.Requirement("libnone.so.9", "", "libnone9", "none", vital=True)),
     )
     with pytest.raises(InvalidArgument) as caught:
-        needs.check_requirements(Settings())
+        requirements.check_requirements(Settings())
     assert caught.value.message == (
         "this machine lacks conmon, crun, libnone.so.9: run `apt-get install --yes --no-install-recommends conmon crun libnone9`"
     )
     with pytest.raises(InvalidArgument, match="lacks conmon, libnone"):
-        needs.check_requirements(Settings(runtime="ps"))
+        requirements.check_requirements(Settings(runtime="ps"))
 
 
 def test_unit_file_escapes_paths_for_systemd() -> None:
@@ -199,7 +199,7 @@ def test_unit_file_escapes_paths_for_systemd() -> None:
 
 
 def test_apt_package_list_covers_the_runtime_dependencies() -> None:
-    assert {need.apt for need in needs.REQUIREMENTS} - {"mount"} <= {*PACKAGES.read_text().splitlines()}
+    assert {need.apt for need in requirements.REQUIREMENTS} - {"mount"} <= {*PACKAGES.read_text().splitlines()}
 
 
 def test_version_flag_prints_the_version() -> None:

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from common.errors import InvalidArgument
+from common.net.store_address import etcd_urls
 from common.settings import Settings, decode, encode
-from common.store_address import etcd_urls
 from shoal.settings import load_settings
 
 

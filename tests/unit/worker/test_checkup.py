@@ -13,18 +13,20 @@ from unittest.mock import AsyncMock
 import pytest
 from aiohttp import ClientSession
 
-from common import http, inotify, kernel_limits, needs
-from common.checkup import CHECKUP_PATH, ERROR, MEMBERSHIP, REPAIRED, UNKNOWN, WARNING, Finding
+from common.api import http
 from common.errors import Unavailable
+from common.fs import inotify
+from common.host import kernel_limits, requirements
 from common.identity import Identity
 from common.identity.certificate import Certificate
+from common.protocol.checkup import CHECKUP_PATH, ERROR, MEMBERSHIP, REPAIRED, UNKNOWN, WARNING, Finding
 from common.settings import Settings
 from tests.harness.ports import free_port
 from tests.harness.serving import serving
 from worker.api.checkup import _unchecked_nodes_finding, routes
-from worker.checkup import checks, checkup
-from worker.checkup.checks import CheckContext
-from worker.checkup.checkup import NodeChecker
+from worker.api.diagnostics import checks, runner
+from worker.api.diagnostics.checks import CheckContext
+from worker.api.diagnostics.runner import NodeChecker
 from worker.runtime.inotify import Inotify
 
 DAY = 86400.0
@@ -173,8 +175,10 @@ def test_unreachable_managers_and_registries_are_reported(monkeypatch: pytest.Mo
 
 
 def test_missing_dependency_is_an_error_only_if_required(monkeypatch: pytest.MonkeyPatch) -> None:
-    wanted = [needs.Requirement("no-such-program", "does much", "a", "b", vital=vital) for vital in (True, False)]
-    monkeypatch.setattr(needs, "REQUIREMENTS", wanted)
+    wanted = [
+        requirements.Requirement("no-such-program", "does much", "a", "b", vital=vital) for vital in (True, False)
+    ]
+    monkeypatch.setattr(requirements, "REQUIREMENTS", wanted)
     found = [*checks.programs(CheckContext(Settings(), NODE_IDENTITY))]
     assert [one.level for one in found] == [ERROR, WARNING]
     assert found[0].text == "this machine lacks no-such-program: does much"
@@ -193,7 +197,7 @@ def make_checkup(*made: checks.Check) -> NodeChecker:
 
 
 async def test_hung_check_is_reported_and_not_started_twice(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(checkup, "CHECK_TIMEOUT", 0.01)
+    monkeypatch.setattr(runner, "CHECK_TIMEOUT", 0.01)
     release, begun = Event(), []
 
     def stuck(_: CheckContext) -> Iterator[Finding]:
@@ -213,7 +217,7 @@ async def test_hung_check_is_reported_and_not_started_twice(monkeypatch: pytest.
         assert len(begun) == 1
     finally:
         release.set()
-    monkeypatch.setattr(checkup, "CHECK_TIMEOUT", 60.0)
+    monkeypatch.setattr(runner, "CHECK_TIMEOUT", 60.0)
     assert [one.text for one in await health.run_checks(False)] == ["done"]
     assert [one.text for one in await make_checkup(quick).run_checks(False)] == ["found"]
 

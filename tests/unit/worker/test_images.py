@@ -3,13 +3,13 @@
 from types import SimpleNamespace
 from typing import Any
 
+from common.api.parse import encode_header
 from common.errors import NotFound
 from common.model import Deployment, PinnedImage
-from common.parse import encode_header
-from common.reference import Reference
-from worker.distribution.credentials import CONFIG_HEADER, Credentials
-from worker.node.refusal import PullDenied
-from worker.projects.images import pin_deployment_images
+from common.text.image_reference import Reference
+from worker.api.projects.images import pin_deployment_images
+from worker.host.registry_errors import PullDenied
+from worker.images.distribution.credentials import CONFIG_HEADER, Credentials
 
 IMAGES = {
     "one": "a.io/x",

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from common.settings import Settings
-from worker.node.host import _registry_config, tool_versions
+from worker.host.host import _registry_config, tool_versions
 
 
 def test_version_lookup_is_retried_after_a_timeout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

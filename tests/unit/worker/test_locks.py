@@ -3,7 +3,7 @@
 import asyncio
 import gc
 
-from worker.node.locks import KeyedLocks
+from worker.host.locks import KeyedLocks
 
 
 async def test_same_name_is_serialized_and_different_names_run_concurrently() -> None:

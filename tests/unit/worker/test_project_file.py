@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from common import caller
-from common.caller import Caller
+from common.auth import caller
+from common.auth.caller import Caller
 from common.model import Deployment
-from worker.projects import file
+from worker.api.projects import compose_file
 
 
 async def test_compose_file_reads_are_serialized_per_user(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -26,9 +26,9 @@ async def test_compose_file_reads_are_serialized_per_user(monkeypatch: pytest.Mo
 
     async def read_as_user(name: str) -> None:
         caller.set_caller(Caller(name, "deploy", ("shop",)))
-        await file.load_compose_file(Path("/nowhere"), "compose.yaml", "shop")
+        await compose_file.load_compose_file(Path("/nowhere"), "compose.yaml", "shop")
 
-    monkeypatch.setattr(file, "_load_in_child", read)
+    monkeypatch.setattr(compose_file, "_load_in_child", read)
     async with asyncio.timeout(30):
         await asyncio.gather(*(read_as_user(name) for name in [*most] * 5))
     assert most == {"anna": 1, "bert": 1}

@@ -3,7 +3,7 @@
 import pytest
 from yarl import URL
 
-from worker.node.proxies import proxy_for_url
+from worker.host.proxy_env import proxy_for_url
 
 
 @pytest.fixture(autouse=True)

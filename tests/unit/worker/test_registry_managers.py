@@ -18,7 +18,7 @@ from tests.harness.ports import free_port
 from tests.harness.serving import serving
 from worker.api import registry_managers
 from worker.api.registry_managers import RetryingManagerClient
-from worker.membership.manager import ManagerApi
+from worker.membership.manager_api import ManagerApi
 
 
 class FakeRequest(msgspec.Struct):

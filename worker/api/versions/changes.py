@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from worker.api.versions.rules import AddedIn, DefaultsBefore, RemovedIn, TransformBefore, VersionRule
-from worker.engine.views.shapes import ZERO_TIME
+from worker.engine.views.formatting import ZERO_TIME
 
 _EMPTY_IMAGE_CONFIG = {
     "Cmd": None, "Entrypoint": None, "Env": None, "Labels": None, "OnBuild": None, "User": "", "Volumes": None, "WorkingDir": "",

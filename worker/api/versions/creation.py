@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument
 from common.model.container import HostConfig, NetworkingConfig, PortBinding
 from common.model.shared import Mount
-from worker.api.versions.asked import request_version
+from worker.api.versions.negotiation import request_version
 from worker.engine.lifecycle.update import PER_DEVICE_FIELDS, UpdateRequest
 from worker.runtime.cgroups import cgroup_hierarchies
 

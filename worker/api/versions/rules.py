@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from worker.api.versions.asked import ApiVersion
+from worker.api.versions.negotiation import ApiVersion
 
 
 class VersionRule(Protocol):

@@ -10,16 +10,16 @@ import msgspec
 from aiohttp import web
 from multidict import MultiDict
 
+from common.api.http import Handler
 from common.errors import InvalidArgument
-from common.http import Handler
-from worker.api.versions.asked import (
+from worker.api.versions.changes import RESPONSE_RULES
+from worker.api.versions.negotiation import (
     API_VERSION_KEY,
     ApiVersion,
     check_version,
     request_version,
     response_version_range,
 )
-from worker.api.versions.changes import RESPONSE_RULES
 from worker.api.versions.paths import VERSION_MATCH_KEY
 
 Query = MultiDict[str]

@@ -9,21 +9,21 @@ from typing import Any
 
 import msgspec
 
-from common.durable import write_file
-from worker.engine.bundle import bundlemounts, otherusers
+from common.fs.durable import write_file
+from worker.engine.bundle import bundle_mounts, userns
 from worker.engine.bundle.bundle import build_oci_config
-from worker.engine.bundle.mountplan import MountPlan
+from worker.engine.bundle.mount_plan import MountPlan
 from worker.engine.container.container import Container
-from worker.engine.container.parts import ContainerDeps
-from worker.engine.spec import devicerequests, links
-from worker.engine.spec.logconfig import log_limits
+from worker.engine.container.deps import ContainerDeps
+from worker.engine.spec import device_requests, links
+from worker.engine.spec.log_config import log_limits
 from worker.engine.spec.merge import merge_env
 from worker.engine.spec.namespaces import check_userns_compatible, ipc_donor, oci_namespaces
 from worker.engine.spec.networking import netns_path, open_sandbox, sandbox_file_mounts
 from worker.engine.spec.security import parse_security
+from worker.host.gather import gather_pair
+from worker.host.userns import map_to_host_ids, user_namespace_path
 from worker.network.base import Sandbox
-from worker.node.together import gather_pair
-from worker.node.users import map_to_host_ids, user_namespace_path
 from worker.runtime import apparmor, capabilities, seccomp
 from worker.runtime.base import LaunchSpec
 from worker.runtime.oci import has_runtime
@@ -47,7 +47,7 @@ async def create_run(parts: ContainerDeps, container: Container) -> int:
         namespaces = oci_namespaces(container.host, parts.index, netns_path(sandbox))
         cgroup = f"{parts.settings.cgroup_root}/{container.id}"
         spec = build_oci_config(container, _hostname(parts, container, sandbox), rootfs, mounts, namespaces, cgroup)
-        devicerequests.inject_devices(spec, container.host.device_requests, parts.settings.cdi_spec_dirs)
+        device_requests.inject_devices(spec, container.host.device_requests, parts.settings.cdi_spec_dirs)
         spec["process"]["env"] = merge_env(linked, spec["process"]["env"])
         if profile := spec["process"].get("apparmorProfile"):
             await apparmor.ensure_profile_loaded(profile)
@@ -55,7 +55,7 @@ async def create_run(parts: ContainerDeps, container: Container) -> int:
         runtime = container.host.runtime if has_runtime(parts.settings, container.host.runtime) else ""
         await _add_seccomp(parts, container, spec, runtime)
         check_userns_compatible(container.host, parts.settings)  # the container may predate --userns-remap
-        with otherusers.apply_user_namespace(spec, container.bundle, parts.settings, users, container.record.mounts):
+        with userns.apply_user_namespace(spec, container.bundle, parts.settings, users, container.record.mounts):
             write_file(container.bundle / "config.json", msgspec.json.encode(spec), durable=False)
             pid = await parts.runtime.create(_build_launch_spec(container, runtime, spec))
         if users is not None:
@@ -72,9 +72,11 @@ def _hostname(parts: ContainerDeps, container: Container, sandbox: Sandbox) -> s
 def _prepare_shared_memory(parts: ContainerDeps, container: Container) -> Path | None:
     """Return the host directory to mount as /dev/shm, or None if the container does not share it."""
     if donor := ipc_donor(parts.index, container.host):
-        return bundlemounts.shared_memory_path(donor.bundle)
+        return bundle_mounts.shared_memory_path(donor.bundle)
     if container.host.ipc_mode == "shareable":
-        return bundlemounts.mount_shared_memory(container.bundle, container.host.shm_size, container.record.mount_label)
+        return bundle_mounts.mount_shared_memory(
+            container.bundle, container.host.shm_size, container.record.mount_label
+        )
     return None
 
 

@@ -11,11 +11,11 @@ from typing import Any
 import msgspec
 import structlog
 
-from common.backoff import Backoff
+from common.aio.backoff import Backoff
 from common.model.container import ContainerConfig, HostConfig
-from worker.engine.container.disk import ContainerStore
 from worker.engine.container.record import ContainerRecord, ContainerState, Health
-from worker.engine.container.signals import AttachWaiters, RecurringEvent
+from worker.engine.container.store import ContainerStore
+from worker.engine.container.waiters import AttachWaiters, RecurringEvent
 
 log = structlog.get_logger()
 

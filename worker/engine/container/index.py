@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 from common import ids
 from common.errors import Conflict, InvalidArgument, NotFound
-from common.names import random_name
+from common.text.random_names import random_name
 from worker.engine.container.container import Container
 
 

@@ -1,6 +1,6 @@
 """Defines what is stored for a container: its record (the request with defaults applied) and its runtime state.
 
-Both are immutable and saved by worker/engine/container/disk.py. A Container holds the current ones.
+Both are immutable and saved by worker/engine/container/store.py. A Container holds the current ones.
 """
 
 from __future__ import annotations

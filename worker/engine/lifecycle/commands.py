@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from common.errors import ShoalError
-from worker.engine.bundle.execspec import ExecRequest
+from worker.engine.bundle.exec_spec import ExecRequest
 from worker.engine.container.container import Container
 from worker.engine.lifecycle.execs import ExecManager
 from worker.runtime.base import StdioStreams

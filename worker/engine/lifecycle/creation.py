@@ -15,9 +15,9 @@ from common import ids
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.model.container import ContainerConfig, HostConfig, NetworkingConfig
 from common.model.shared import EXTERNAL_LABEL, Mount
-from worker.engine.bundle.mountplan import with_default_propagation
+from worker.engine.bundle.mount_plan import with_default_propagation
 from worker.engine.container.container import TASK_LABEL, Container
-from worker.engine.container.parts import ContainerDeps
+from worker.engine.container.deps import ContainerDeps
 from worker.engine.container.record import ContainerRecord, ContainerState, MountPoint
 from worker.engine.lifecycle.removal import destroy_container
 from worker.engine.spec import links
@@ -33,8 +33,8 @@ from worker.engine.spec.namespaces import joined_container_ref
 from worker.engine.spec.networking import canonical_network_name
 from worker.engine.spec.security import choose_selinux_labels
 from worker.engine.spec.validate import complete_config, complete_host_config, requested_endpoints
+from worker.host.gather import gather_pair
 from worker.images.base import Image
-from worker.node.together import gather_pair
 from worker.runtime.syscalls import makedirs_beneath, open_in_root
 from worker.volumes.base import ANONYMOUS_LABEL
 

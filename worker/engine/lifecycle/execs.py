@@ -16,15 +16,15 @@ import msgspec
 from common import limits
 from common.errors import Conflict, InvalidArgument, NotFound, ShoalError
 from common.ids import hex_id
-from worker.engine.bundle.execspec import ExecRequest, build_exec_process, resolve_exec_user
+from worker.engine.bundle.exec_spec import ExecRequest, build_exec_process, resolve_exec_user
 from worker.engine.container.container import Container
 from worker.engine.spec.ulimits import apply_low_nofile_limit
-from worker.node.events import EventBus
-from worker.node.users import map_to_host_ids
+from worker.host.events import EventBus
+from worker.host.userns import map_to_host_ids
 from worker.runtime.base import ExecSpec, StdioStreams
 from worker.runtime.conmon import ConmonRuntime
 from worker.runtime.execs import ExecProcess
-from worker.runtime.faults import StartFailed
+from worker.runtime.start_errors import StartFailed
 
 EXEC_RETENTION = 300.0  # seconds for which a finished exec can be inspected
 

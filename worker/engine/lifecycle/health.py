@@ -14,9 +14,9 @@ from common import ids
 from common.errors import NotFound, ShoalError
 from common.model.shared import HealthConfig
 from worker.engine.container.container import Container
-from worker.engine.container.parts import ContainerDeps
+from worker.engine.container.deps import ContainerDeps
 from worker.engine.container.record import ContainerState, Health, HealthResult
-from worker.engine.spec.healthconfig import healthcheck_retries, healthcheck_seconds, is_healthcheck_enabled
+from worker.engine.spec.health_config import healthcheck_retries, healthcheck_seconds, is_healthcheck_enabled
 from worker.runtime.base import ExecHandle, ExecSpec
 
 _MAX_OUTPUT_BYTES = 4096  # bytes

@@ -13,11 +13,11 @@ import structlog
 
 from common.errors import ShoalError
 from worker.engine.container.container import Container
-from worker.engine.container.disk import IncompleteContainer
-from worker.engine.container.parts import ContainerDeps
-from worker.engine.lifecycle import logsending
+from worker.engine.container.deps import ContainerDeps
+from worker.engine.container.store import IncompleteContainer
+from worker.engine.lifecycle import log_forwarding
+from worker.engine.lifecycle.freezer import thaw_container
 from worker.engine.lifecycle.health import initial_health
-from worker.engine.lifecycle.holding import thaw_container
 from worker.engine.lifecycle.removal import auto_remove_container, clean_up_run, destroy_container
 from worker.engine.lifecycle.running import restart_later, should_restart, watch_run
 from worker.runtime.base import ExitStatus
@@ -99,8 +99,8 @@ def _adopt_running(parts: ContainerDeps, container: Container, pid: int) -> None
 async def _reconcile_stopped(parts: ContainerDeps, container: Container) -> None:
     """Clean up an interrupted start or exit of a stopped container, then apply its restart policy and `--rm`."""
     await clean_up_run(parts, container.id, container.record)
-    if logsending.should_forward_logs(container):
-        parts.background.spawn(f"log of {container.name}", logsending.forward_logs(parts, container))
+    if log_forwarding.should_forward_logs(container):
+        parts.background.spawn(f"log of {container.name}", log_forwarding.forward_logs(parts, container))
     if container.running:  # the host rebooted, or a full disk kept the exit from being saved
         container.set_state(status="exited", pid=0, exit_code=_UNKNOWN_EXIT_CODE, finished_at=datetime.now(UTC))
         parts.publish_event(container, "die", {"exitCode": str(_UNKNOWN_EXIT_CODE)})

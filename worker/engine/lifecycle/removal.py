@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 
+from common.api.filters import Filters
+from common.api.timestamps import parse_datetime
 from common.errors import Conflict, NotFound
-from common.filters import Filters
-from common.moments import parse_datetime
-from worker.engine.bundle import bundlemounts
+from worker.engine.bundle import bundle_mounts
 from worker.engine.container.container import Container
-from worker.engine.container.parts import ContainerDeps
+from worker.engine.container.deps import ContainerDeps
 from worker.engine.container.record import ContainerRecord
-from worker.engine.lifecycle import logsending
+from worker.engine.lifecycle import log_forwarding
 from worker.engine.lifecycle.stopping import kill
-from worker.node.together import gather_pair
+from worker.host.gather import gather_pair
 
 PRUNE_FILTERS = ("until", "label", "label!")
 
@@ -56,8 +56,8 @@ async def _remove_if_stopped(parts: ContainerDeps, container: Container, *, volu
         container.state = container.state_with(status="removing")
         container.removed_with_volumes = volumes
         try:
-            if logsending.should_forward_logs(container):
-                await logsending.flush_logs(container)
+            if log_forwarding.should_forward_logs(container):
+                await log_forwarding.flush_logs(container)
             parts.disk.mark_removing(container.id, volumes=volumes)
             await destroy_container(parts, container.record, volumes=volumes)
         except BaseException:
@@ -98,7 +98,7 @@ async def clean_up_run(parts: ContainerDeps, id: str, record: ContainerRecord | 
     Every step here and in `destroy_container` is idempotent, so that recovery can repeat it.
     """
     await gather_pair(parts.networks.close(id), parts.runtime.delete(id, force=True))
-    bundlemounts.unmount_all(parts.disk.bundle_dir(id))
+    bundle_mounts.unmount_all(parts.disk.bundle_dir(id))
     for root in (id, *(record.image_roots if record else ())):
         await parts.images.unmount(root)
     for point in record.mounts if record else ():

@@ -7,20 +7,20 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from datetime import UTC, datetime
 
-from common.backoff import Backoff
+from common.aio.backoff import Backoff
+from common.aio.timeouts import wait_event
 from common.errors import Conflict, ShoalError, Unavailable
-from common.within import wait_event
 from worker.engine.bundle.preparation import create_run
 from worker.engine.container.container import SERVICE_NAME_LABEL, Container
-from worker.engine.container.parts import ContainerDeps
-from worker.engine.lifecycle import logsending
+from worker.engine.container.deps import ContainerDeps
+from worker.engine.lifecycle import log_forwarding
 from worker.engine.lifecycle.health import initial_health, watch_health
 from worker.engine.lifecycle.removal import auto_remove_container, clean_up_run
 from worker.engine.lifecycle.stopping import stop
 from worker.engine.spec import links
 from worker.engine.spec.ulimits import apply_low_nofile_limit
 from worker.runtime.base import ExitStatus
-from worker.runtime.faults import StartFailed
+from worker.runtime.start_errors import StartFailed
 
 StopHook = Callable[[Container], AbstractAsyncContextManager[None]]  # wraps a user's stop or restart of a container
 _BACKOFF_RESET_UPTIME = 10.0  # seconds of running after which the restart backoff resets
@@ -92,7 +92,7 @@ async def _start_run(parts: ContainerDeps, container: Container, *, restart_coun
     parts.runtime.warm_up()
     container.set_state(starting=True)
     try:
-        await logsending.check_log_server(container)
+        await log_forwarding.check_log_server(container)
         pid = await create_run(parts, container)
         apply_low_nofile_limit(pid, container.host.ulimits)
         await container.attach_waiters.attach_all(parts.runtime, container.id)
@@ -127,8 +127,8 @@ def watch_run(parts: ContainerDeps, container: Container) -> None:
     """Spawn the background tasks of a run: the exit watcher, log forwarding and health checks."""
     container.active = True
     parts.background.spawn(f"end of {container.name}", _watch_exit(parts, container))
-    if logsending.should_forward_logs(container):
-        parts.background.spawn(f"log of {container.name}", logsending.forward_logs(parts, container))
+    if log_forwarding.should_forward_logs(container):
+        parts.background.spawn(f"log of {container.name}", log_forwarding.forward_logs(parts, container))
     if container.state.health is not None:
         parts.background.spawn(f"health of {container.name}", watch_health(parts, container))
 

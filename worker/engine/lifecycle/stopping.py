@@ -12,8 +12,8 @@ import structlog
 
 from common.errors import Conflict, NotFound
 from worker.engine.container.container import Container
-from worker.engine.container.parts import ContainerDeps
-from worker.engine.lifecycle.holding import thaw_container
+from worker.engine.container.deps import ContainerDeps
+from worker.engine.lifecycle.freezer import thaw_container
 from worker.engine.spec.validate import parse_signal
 
 DEFAULT_STOP_TIMEOUT = 10  # seconds between the stop signal and SIGKILL

@@ -12,7 +12,7 @@ from common.errors import Conflict, InvalidArgument, Unsupported
 from common.model.container import Resources, RestartPolicy, ThrottleDevice, WeightDevice
 from worker.engine.bundle.limits import oci_resources
 from worker.engine.container.container import Container
-from worker.engine.container.parts import ContainerDeps
+from worker.engine.container.deps import ContainerDeps
 from worker.engine.spec.resources import complete_resources
 from worker.engine.spec.validate import check_restart_policy
 

@@ -14,8 +14,8 @@ import msgspec
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.model.container import EndpointSettings, HostConfig
 from worker.engine.container.container import Container
+from worker.engine.container.deps import ContainerDeps
 from worker.engine.container.index import ContainerIndex
-from worker.engine.container.parts import ContainerDeps
 from worker.engine.spec.namespaces import joined_container_ref
 from worker.engine.spec.ports import parse_port
 from worker.network.base import ExtraHost

@@ -1,7 +1,7 @@
 """Parses a container's mounts from -v, --mount, --volumes-from, --tmpfs and VOLUME.
 
 The only I/O is checking that a bind source exists. worker/engine/lifecycle/creation.py creates the volumes, and
-worker/engine/bundle/mountplan.py mounts them.
+worker/engine/bundle/mount_plan.py mounts them.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ import msgspec
 from common.errors import InvalidArgument, Unsupported
 from common.limits import INT64
 from common.model.container import Resources
-from worker.engine.spec import devicerequests
+from worker.engine.spec import device_requests
 from worker.engine.spec.ulimits import clamp_ulimits
 from worker.runtime.cgroups import cgroup_hierarchies, read_cgroup_file
 
@@ -53,7 +53,7 @@ def _check_supported(resources: Resources) -> None:
             raise Unsupported(f"invalid option: {field.replace('_', ' ')} is for Windows only")
     if resources.kernel_memory or resources.kernel_memory_tcp:
         raise Unsupported("kernel memory limits are not supported: current kernels do not have them")
-    devicerequests.check_device_requests(resources.device_requests)
+    device_requests.check_device_requests(resources.device_requests)
     if resources.cgroup_parent:
         raise Unsupported("a cgroup parent per container is not supported: use the daemon's --cgroup-parent")
 

@@ -9,7 +9,7 @@ from typing import Any, Literal, NamedTuple
 
 from common.errors import InvalidArgument, Unsupported
 from common.model.container import HostConfig
-from worker.engine.container.parts import ContainerDeps
+from worker.engine.container.deps import ContainerDeps
 from worker.engine.spec.namespaces import has_private_cgroupns, joined_container_ref
 from worker.runtime import apparmor, selinux
 from worker.runtime.cgroups import cgroup_hierarchies

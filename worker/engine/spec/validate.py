@@ -9,14 +9,14 @@ from posixpath import normpath
 
 import msgspec
 
-from common.container_checks import check_isolation
 from common.errors import InvalidArgument, Unsupported
 from common.model.container import ContainerConfig, EndpointSettings, HostConfig, NetworkingConfig, RestartPolicy
 from common.settings import Settings
+from common.specs.container_checks import check_isolation
 from worker.engine.spec import ports
 from worker.engine.spec.devices import check_devices
-from worker.engine.spec.healthconfig import health_warnings, validate_healthcheck
-from worker.engine.spec.logconfig import complete_log_config
+from worker.engine.spec.health_config import health_warnings, validate_healthcheck
+from worker.engine.spec.log_config import complete_log_config
 from worker.engine.spec.namespaces import (
     check_namespace_modes,
     check_sysctls,

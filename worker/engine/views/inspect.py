@@ -8,12 +8,12 @@ import msgspec
 
 from common.model.container import EndpointSettings, HostConfig
 from worker.engine.container.container import Container
-from worker.engine.container.parts import ContainerDeps
+from worker.engine.container.deps import ContainerDeps
 from worker.engine.container.record import ContainerState, Health
 from worker.engine.spec import links
 from worker.engine.spec.security import masked_paths, parse_security, read_only_paths
-from worker.engine.views import shapes
-from worker.engine.views.shapes import rfc3339
+from worker.engine.views import formatting
+from worker.engine.views.formatting import rfc3339
 
 
 async def inspect_container(parts: ContainerDeps, container: Container, *, size: bool) -> dict[str, Any]:
@@ -41,7 +41,7 @@ async def inspect_container(parts: ContainerDeps, container: Container, *, size:
         | {"Links": links.format_links(container, parts.index)},
         "GraphDriver": {"Name": "overlay2", "Data": parts.images.overlay_dirs(record.id)},
         "Storage": {"RootFS": {"Snapshot": {"Name": "overlay2"}}},
-        "Mounts": shapes.format_mounts(container, _volume_root(parts)),
+        "Mounts": formatting.format_mounts(container, _volume_root(parts)),
         "Config": _config_json(container),
         "NetworkSettings": _network_settings(parts, container),
     }
@@ -110,13 +110,13 @@ def _health_json(health: Health) -> dict[str, Any]:
 
 def _network_settings(parts: ContainerDeps, container: Container) -> dict[str, Any]:
     sandbox = parts.networks.sandbox(container.id) if container.active else None
-    endpoints = shapes.network_endpoints(parts, container)
+    endpoints = formatting.network_endpoints(parts, container)
     default = endpoints.get("bridge", EndpointSettings())
     return {
         "Bridge": "",
         "SandboxID": container.id if sandbox else "",
         "SandboxKey": str(sandbox.path) if sandbox else "",
-        "Ports": shapes.port_bindings(parts, container),
+        "Ports": formatting.port_bindings(parts, container),
         "HairpinMode": False,
         "LinkLocalIPv6Address": "",
         "LinkLocalIPv6PrefixLen": 0,

@@ -10,13 +10,13 @@ from typing import Any
 
 import msgspec
 
+from common.api.filters import Filters
 from common.errors import InvalidArgument, NotFound
-from common.filters import Filters
 from common.model.container import PortBinding
 from worker.engine.container.container import TASK_LABEL, Container
-from worker.engine.container.parts import ContainerDeps
+from worker.engine.container.deps import ContainerDeps
 from worker.engine.spec import links, ports
-from worker.engine.views import shapes
+from worker.engine.views import formatting
 from worker.images.base import Image
 
 LIST_FILTERS = (
@@ -101,7 +101,7 @@ class _ContainerFilter:
             return True
         published = {
             (int(binding.host_port), text.partition("/")[2])
-            for text, bindings in shapes.port_bindings(self._deps, container).items()
+            for text, bindings in formatting.port_bindings(self._deps, container).items()
             for binding in bindings or ()
         }
         return bool(self._expose.intersection(ports.exposed_ports(container.config)) or self._publish & published)
@@ -116,7 +116,7 @@ class _ContainerFilter:
         wanted = self._filters.values("network")
         if not wanted:
             return True
-        endpoints = shapes.network_endpoints(self._deps, container)
+        endpoints = formatting.network_endpoints(self._deps, container)
         return any(
             text == name or (text and settings.network_id.startswith(text))
             for text in wanted
@@ -175,7 +175,7 @@ class _SummaryBuilder:
         return container.cached_summary | {
             "Names": [f"/{container.name}", *links.link_names(container, self._deps.index)],
             "Image": self._display_image(container),
-            "Status": shapes.format_status(container, self._now),
+            "Status": formatting.format_status(container, self._now),
         }
 
     def _display_image(self, container: Container) -> str:
@@ -202,9 +202,9 @@ def _cacheable_fields(parts: ContainerDeps, container: Container) -> dict[str, A
             "Status": health.status if health else "none",
             "FailingStreak": health.failing_streak if health else 0,
         },
-        "Mounts": _pre_encode(shapes.format_mounts(container, str(parts.settings.root / "volumes"))),
-        "Ports": _pre_encode(_port_entries(shapes.port_bindings(parts, container))),
-        "NetworkSettings": _pre_encode({"Networks": shapes.network_endpoints(parts, container)}),
+        "Mounts": _pre_encode(formatting.format_mounts(container, str(parts.settings.root / "volumes"))),
+        "Ports": _pre_encode(_port_entries(formatting.port_bindings(parts, container))),
+        "NetworkSettings": _pre_encode({"Networks": formatting.network_endpoints(parts, container)}),
     }
 
 

@@ -7,10 +7,10 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from common import holes
+from common.fs import sparse_files
 from worker.images.erofs.pack import BLOCK_SIZE, PAGE_SIZE, encode_metadata, encode_superblock
 from worker.images.erofs.tree import DirectoryInode, Inode, InodeTree, walk_directories
-from worker.images.tar.applier import ExtractOptions
+from worker.images.tar.extractor import ExtractOptions
 from worker.images.tar.sparse import is_hole
 from worker.images.tar.tarread import TarSource, read_entries
 
@@ -32,7 +32,7 @@ def write_erofs_image(plain: Iterator[bytes], path: Path, options: ExtractOption
                 end = _append_sparse_file(file, node, node.segments, end + -end % BLOCK_SIZE)
         os.ftruncate(file, end)
         for node in large:  # use the image's holes, which include zeroes of non-sparse members
-            node.segments = holes.find_data_segments(file, node.size, node.start_block * BLOCK_SIZE)
+            node.segments = sparse_files.find_data_segments(file, node.size, node.start_block * BLOCK_SIZE)
         chunked = any(node.segments is not None for node in large)
         start = end + -end % PAGE_SIZE
         packed = encode_metadata(tree.root, start)
@@ -65,7 +65,7 @@ def _hole_candidates(root: DirectoryInode) -> list[Inode]:
     """Return the files that may have holes, without duplicates."""
     nodes = (node for folder, _ in walk_directories(root) for node in folder.children.values())
     return list(
-        dict.fromkeys(node for node in nodes if node.segments is not None or node.size >= holes.MIN_SPARSE_SIZE)
+        dict.fromkeys(node for node in nodes if node.segments is not None or node.size >= sparse_files.MIN_SPARSE_SIZE)
     )
 
 

@@ -1,4 +1,4 @@
-"""Builds in memory the file tree that worker/images/tar/applier.py would extract to disk.
+"""Builds in memory the file tree that worker/images/tar/extractor.py would extract to disk.
 
 Parent directories are resolved as with openat2(RESOLVE_IN_ROOT): neither symlinks nor ".." can escape the root.
 """
@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterator
 
 from common.errors import InvalidArgument, TooLarge
-from worker.images.tar.applier import (
+from worker.images.tar.extractor import (
     OPAQUE_WHITEOUT,
     OPAQUE_XATTR,
     RESERVED_PREFIX,

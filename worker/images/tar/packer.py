@@ -10,9 +10,9 @@ import os
 import stat
 from collections.abc import Collection, Iterator
 
-from common import holes
-from worker.images.tar.applier import OPAQUE_WHITEOUT, OPAQUE_XATTR, WHITEOUT_PREFIX
+from common.fs import sparse_files
 from worker.images.tar.compression import CHUNK_SIZE
+from worker.images.tar.extractor import OPAQUE_WHITEOUT, OPAQUE_XATTR, WHITEOUT_PREFIX
 from worker.images.tar.sparse import ZERO_BUFFER, hole_views
 from worker.images.tar.tarformat import (
     BLOCK_DEVICE,
@@ -113,7 +113,7 @@ class TarPacker:
             os.close(file)
 
     def _pack_file(self, file: int, entry: TarEntry) -> Iterator[TarChunk]:
-        found = holes.find_data_segments(file, entry.size) if self._sparse else None
+        found = sparse_files.find_data_segments(file, entry.size) if self._sparse else None
         if found is None:
             yield encode_header(entry)
             yield from read_file_content(file, entry.size)
@@ -131,7 +131,7 @@ def assemble_archive(chunks: Iterator[TarChunk]) -> Iterator[bytes]:
     size = 0
     for chunk in chunks:
         # emit holes separately so they stay detectable
-        if isinstance(chunk, memoryview) and len(chunk) >= holes.MIN_SPARSE_SIZE:
+        if isinstance(chunk, memoryview) and len(chunk) >= sparse_files.MIN_SPARSE_SIZE:
             if size:
                 yield b"".join(pending)
                 pending, size = [], 0
@@ -151,7 +151,7 @@ def read_file_content(file: int, size: int) -> Iterator[TarChunk]:
 
     Holes are yielded as zero views without being read.
     """
-    found = holes.find_data_segments(file, size)
+    found = sparse_files.find_data_segments(file, size)
     position = 0
     for offset, length in [(0, size)] if found is None else found:
         yield from hole_views(offset - position)

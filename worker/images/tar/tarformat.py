@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from common import holes
+from common.fs import sparse_files
 
 BLOCK_SIZE = 512
 FILE, HARD_LINK, SYMLINK, CHAR_DEVICE, BLOCK_DEVICE, DIRECTORY, FIFO = b"0", b"1", b"2", b"3", b"4", b"5", b"6"
@@ -44,10 +44,12 @@ def encode_header(entry: TarEntry) -> bytes:
     """Return an entry's header blocks. Its data (only the segments, if sparse) must follow, padded to whole blocks."""
     if entry.segments is None:
         return _encode_with_pax(entry, {})
-    listing = holes.encode_sparse_map(entry.segments, entry.size)
-    records = {key.encode(): _encode(value) for key, value in holes.sparse_pax_records(entry.name, entry.size).items()}
+    listing = sparse_files.encode_sparse_map(entry.segments, entry.size)
+    records = {
+        key.encode(): _encode(value) for key, value in sparse_files.sparse_pax_records(entry.name, entry.size).items()
+    }
     stored = len(listing) + sum(length for _, length in entry.segments)
-    return _encode_with_pax(entry._replace(name=holes.PLACEHOLDER_NAME, size=stored), records) + listing
+    return _encode_with_pax(entry._replace(name=sparse_files.PLACEHOLDER_NAME, size=stored), records) + listing
 
 
 def _encode_with_pax(entry: TarEntry, records: dict[bytes, bytes]) -> bytes:

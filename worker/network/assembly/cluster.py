@@ -11,14 +11,14 @@ from contextlib import suppress
 
 from common.errors import Conflict
 from common.model import Network
-from common.wire import Peer, ServiceEndpoint
+from common.protocol.wire import Peer, ServiceEndpoint
 from worker.network.assembly.lifecycle import NetworkLifecycle
 from worker.network.base import LocalNodeInfo
 from worker.network.firewall.firewall import Firewall
 from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.ipam import find_overlap
 from worker.network.model.live import LiveNetwork
-from worker.network.names.resolving import SandboxDns
+from worker.network.names.sandbox_dns import SandboxDns
 from worker.network.overlay.bridges import Bridges
 from worker.network.overlay.overlays import Overlays
 from worker.network.services import balance
@@ -28,9 +28,9 @@ from worker.network.services.ingress import IngressPorts
 from worker.network.services.relays import RelaySupervisor
 from worker.network.services.service_ports import backend_addresses, plan_published_ports
 from worker.network.services.vips import VipBalancer
-from worker.web.plan import ProxyInputs
-from worker.web.proxy import WebProxy
-from worker.web.sockets import PROXY_PORTS
+from worker.proxy.plan import ProxyInputs
+from worker.proxy.proxy import WebProxy
+from worker.proxy.sockets import PROXY_PORTS
 
 SUBNET_RELEASE_TIMEOUT = 30.0  # seconds
 

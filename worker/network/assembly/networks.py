@@ -17,26 +17,27 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from common.doctor import Difference
+from common.aio.supervise import supervise
 from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError
 from common.ids import hex_id
-from common.lasting import supervise
 from common.model import IPAM, Network, NetworkInspect, NetworkSpec, WireGuard
 from common.model.container import EndpointSettings
-from common.mtu import MTU_OPTION
+from common.net.mtu import MTU_OPTION
+from common.protocol.doctor import Difference
+from common.protocol.wire import Peer, ServiceEndpoint
 from common.settings import Settings
-from common.wire import Peer, ServiceEndpoint
+from worker.host.events import EventBus
+from worker.network.assembly.attachments import ClusterAttachments
 from worker.network.assembly.cluster import ClusterNetworkManager
-from worker.network.assembly.guests import ClusterAttachments
 from worker.network.assembly.lifecycle import NetworkLifecycle
 from worker.network.base import Attachment, ControlPlane, ExtraHost, NetworkRef, Sandbox, SandboxSpec
 from worker.network.doctor.devices import DeviceChecks
+from worker.network.doctor.dns_checks import DnsChecks
 from worker.network.doctor.doctor import NetworkDoctor
 from worker.network.doctor.encryption import EncryptionChecks
 from worker.network.doctor.flows import FlowChecks
+from worker.network.doctor.foreign_firewalls import ForeignFirewallChecks
 from worker.network.doctor.interfaces import InterfaceChecks
-from worker.network.doctor.names import DnsChecks
-from worker.network.doctor.obstacles import ForeignFirewallChecks
 from worker.network.doctor.rules import RuleChecks
 from worker.network.firewall.antispoofing import AntiSpoofing
 from worker.network.firewall.firewall import Firewall
@@ -52,7 +53,7 @@ from worker.network.model.ipam import resolve_ipam
 from worker.network.model.live import LiveNetwork
 from worker.network.model.records import NetworkRecords
 from worker.network.names.etc import EtcFiles
-from worker.network.names.resolving import SandboxDns
+from worker.network.names.sandbox_dns import SandboxDns
 from worker.network.overlay.bridges import Bridges
 from worker.network.overlay.overlays import Overlays
 from worker.network.sandbox.sandboxes import Sandboxes
@@ -62,10 +63,9 @@ from worker.network.services.ingress import IngressPorts
 from worker.network.services.relays import RelaySupervisor
 from worker.network.services.vips import VipBalancer
 from worker.network.wireguard.tunnel import WireGuardTunnel
-from worker.node.events import EventBus
-from worker.web.accesslog import AccessLog
-from worker.web.plan import ProxyInputs
-from worker.web.proxy import WebProxy
+from worker.proxy.accesslog import AccessLog
+from worker.proxy.plan import ProxyInputs
+from worker.proxy.proxy import WebProxy
 
 log = structlog.get_logger()
 

@@ -14,8 +14,8 @@ from typing import TypeVar
 
 import structlog
 
-from common.doctor import Difference
 from common.errors import ShoalError
+from common.protocol.doctor import Difference
 from worker.network.checks import Check, CheckSource, Facts, NftTable, Resource, diff_facts, make_difference
 from worker.network.doctor import tables
 from worker.network.kernel import namespaces

@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TypeVar
 
-from worker.node.users import create_owned_netns
+from worker.host.userns import create_owned_netns
 
 T = TypeVar("T")
 

@@ -2,7 +2,7 @@
 
 A socket stays in the network namespace in which it was opened, even if its thread switches later. This module handles only
 framing. The message types are in worker/network/kernel/rtnl.py, worker/network/kernel/conntrack.py and
-worker/network/wireguard/generic.py.
+worker/network/wireguard/genetlink.py.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from types import TracebackType
 
 NETLINK_ROUTE = 0
 NETLINK_NETFILTER = 12
-NETFILTER_OPEN_LOCK = threading.Lock()  # see worker/network/kernel/low_numbers.py
+NETFILTER_OPEN_LOCK = threading.Lock()  # see worker/network/kernel/low_fds.py
 
 REQUEST, ACK, DUMP = 0x1, 0x4, 0x300
 EXCL, CREATE, REPLACE = 0x200, 0x400, 0x100

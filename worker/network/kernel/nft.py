@@ -11,7 +11,7 @@ from ctypes import c_char_p, c_int, c_uint32, c_void_p
 from functools import cache, partial
 
 from common.errors import ShoalError
-from worker.network.kernel.low_numbers import LowFdPool
+from worker.network.kernel.low_fds import LowFdPool
 
 _LIBRARY = "libnftables.so.1"
 _lock = threading.Lock()
@@ -79,7 +79,7 @@ def _low_fd_pool() -> LowFdPool:
 
 @cache
 def _load_library(kind: type[ctypes.CDLL]) -> ctypes.CDLL:
-    """Load libnftables. Calls through a PyDLL hold the GIL, which worker/network/kernel/low_numbers.py requires."""
+    """Load libnftables. Calls through a PyDLL hold the GIL, which worker/network/kernel/low_fds.py requires."""
     library = kind(_LIBRARY)
     library.nft_ctx_new.restype = c_void_p
     library.nft_ctx_new.argtypes = [c_uint32]

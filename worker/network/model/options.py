@@ -16,7 +16,7 @@ from common.errors import Forbidden, InvalidArgument, NotAcceptable, NotFound, U
 from common.ids import check_name
 from common.model import Network, NetworkSpec
 from common.model.container import EndpointSettings
-from common.mtu import MTU_OPTION, MTU_OPTION_ALIAS, configured_mtu
+from common.net.mtu import MTU_OPTION, MTU_OPTION_ALIAS, configured_mtu
 
 PREDEFINED = {"bridge": "bridge", "host": "host", "none": "null"}  # name → driver
 DEFAULT_BRIDGE = "com.docker.network.bridge.default_bridge"

@@ -16,7 +16,7 @@ from typing import TypeVar
 
 import msgspec
 
-from common.durable import ensure_private_dir, write_file
+from common.fs.durable import ensure_private_dir, write_file
 from common.model import Network
 from common.model.container import EndpointSettings
 from common.settings import Settings

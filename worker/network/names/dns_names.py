@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from common.wire import Backend, Peer, ServiceEndpoint
+from common.protocol.wire import Backend, Peer, ServiceEndpoint
 from worker.network.model.records import Endpoint, parse_interface
 from worker.network.resolver.names import RECORD_KINDS, checksum
 

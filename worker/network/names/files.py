@@ -12,10 +12,10 @@ from pathlib import Path
 
 import msgspec
 
-from common.container_checks import check_single_line
-from common.durable import write_in_place
 from common.errors import InvalidArgument
+from common.fs.durable import write_in_place
 from common.model.container import ContainerConfig, HostConfig
+from common.specs.container_checks import check_single_line
 
 EMBEDDED_DNS_ADDRESS = "127.0.0.11"
 HOST_GATEWAY = "host-gateway"

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from functools import partial
 
 from common.errors import InvalidArgument, ShoalError
-from common.mtu import MIN_IPV6_MTU, configured_mtu
+from common.net.mtu import MIN_IPV6_MTU, configured_mtu
 from worker.network.kernel import links
 from worker.network.kernel.links import BridgeSpec
 from worker.network.kernel.namespaces import NamespaceThreads

@@ -16,7 +16,7 @@ from ipaddress import ip_address
 import msgspec
 
 from common.notation.macs import mac_from_ip
-from common.wire import Peer
+from common.protocol.wire import Peer
 from worker.network.kernel.netlink import CREATE, REPLACE, Message, NetlinkSocket, attribute, parse_attributes
 
 _NEWNEIGH, _DELNEIGH, _GETNEIGH = 28, 29, 30

@@ -13,8 +13,8 @@ from ipaddress import ip_address, ip_interface
 import msgspec
 import structlog
 
-from common.mtu import configured_mtu
-from common.wire import Peer
+from common.net.mtu import configured_mtu
+from common.protocol.wire import Peer
 from worker.network.base import LocalNodeInfo
 from worker.network.kernel import links
 from worker.network.kernel.namespaces import NamespaceThreads

@@ -14,10 +14,10 @@ from contextlib import suppress
 from typing import Any
 
 from worker.network.resolver import wire
-from worker.network.resolver.conversation import DnsTcpConnection
 from worker.network.resolver.forward import ForwardedQuery, Upstreams
 from worker.network.resolver.loop import EventLoop
 from worker.network.resolver.names import RecordStore, Zone
+from worker.network.resolver.tcp_connection import DnsTcpConnection
 from worker.network.resolver.wire import MalformedQuery, Query, Record
 
 TTL = 2  # seconds; short, because containers and tasks change often

@@ -18,6 +18,7 @@ import structlog
 
 from common.errors import Forbidden, InvalidArgument, NotFound, ShoalError
 from common.model.container import EndpointSettings
+from worker.host.locks import KeyedLocks
 from worker.network.base import Attachment, ExtraHost, Sandbox, SandboxSpec
 from worker.network.firewall.antispoofing import AntiSpoofing
 from worker.network.firewall.firewall import PortForward
@@ -30,13 +31,12 @@ from worker.network.model.live import LiveNetwork
 from worker.network.model.records import Endpoint, NetworkRecords, SandboxRecord, parse_interface
 from worker.network.names.dns_sockets import DnsSockets
 from worker.network.names.etc import EtcFiles
-from worker.network.names.resolving import SandboxDns
-from worker.network.overlay.announcing import announce_mac
+from worker.network.names.sandbox_dns import SandboxDns
 from worker.network.overlay.bridges import Bridges
+from worker.network.overlay.gratuitous_arp import announce_mac
 from worker.network.sandbox import plumbing
 from worker.network.sandbox.plumbing import DefaultRoute, InterfaceSpec
 from worker.network.services import return_path
-from worker.node.locks import KeyedLocks
 
 log = structlog.get_logger()
 

@@ -1,6 +1,6 @@
 """Supervises the PROXY protocol relay: starts it for the first port that needs it, sends it changes and reconnects after a daemon restart.
 
-The relay (worker/relay) is a separate process, so connections survive while the daemon is down. If the relay dies, it is
+The relay (worker/network/relay) is a separate process, so connections survive while the daemon is down. If the relay dies, it is
 restarted and its connections are lost.
 """
 
@@ -16,8 +16,8 @@ from pathlib import Path
 import msgspec
 import structlog
 
+from worker.network.relay.wire import RelayConfig, RelayPort, RelayResponse
 from worker.network.services.service_ports import RelayedPort
-from worker.relay.wire import RelayConfig, RelayPort, RelayResponse
 
 START_TIMEOUT = 10.0  # seconds
 RESPONSE_TIMEOUT = 5.0  # seconds

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from common.model import PortConfig
-from common.wire import Backend, ServiceEndpoint
+from common.protocol.wire import Backend, ServiceEndpoint
 from worker.network.services import balance
 from worker.network.services.balance import Backends, Frontend, IngressMesh
 

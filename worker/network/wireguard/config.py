@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from common.model import WireGuard
-from common.wire import Peer
+from common.protocol.wire import Peer
 from worker.network.wireguard import keys
 
 _KEEPALIVE_INTERVAL = 25

@@ -14,11 +14,11 @@ from pathlib import Path
 import msgspec
 
 from common.errors import Conflict, Unsupported
-from common.mtu import MIN_IPV6_MTU
+from common.net.mtu import MIN_IPV6_MTU
 from worker.network.kernel import links, rtnl
 from worker.network.kernel.netlink import NetlinkSocket
 from worker.network.kernel.rtnl import Address, Link
-from worker.network.wireguard import generic, uapi, userspace
+from worker.network.wireguard import genetlink, uapi, userspace
 from worker.network.wireguard.config import WireGuardChanges, WireGuardConfig, diff_configs
 from worker.network.wireguard.keys import TUNNEL_PREFIX
 
@@ -123,16 +123,16 @@ def _create_link(sock: NetlinkSocket, name: str) -> Link:
 def _read_config(link: Link) -> WireGuardConfig:
     if link.kind == _TUN:
         return uapi.read_config(link.name)
-    with NetlinkSocket(generic.NETLINK_GENERIC) as sock:
-        return generic.parse_device(sock.dump(generic.get_device_message(generic.get_family_id(sock), link.name)))
+    with NetlinkSocket(genetlink.NETLINK_GENERIC) as sock:
+        return genetlink.parse_device(sock.dump(genetlink.get_device_message(genetlink.get_family_id(sock), link.name)))
 
 
 def _apply_changes(link: Link, needed: WireGuardChanges) -> None:
     if link.kind == _TUN:
         uapi.apply_changes(link.name, needed)
         return
-    with NetlinkSocket(generic.NETLINK_GENERIC) as sock:
-        sock.send_many(generic.set_device_messages(generic.get_family_id(sock), link.name, needed))
+    with NetlinkSocket(genetlink.NETLINK_GENERIC) as sock:
+        sock.send_many(genetlink.set_device_messages(genetlink.get_family_id(sock), link.name, needed))
 
 
 def _check_port(port: int) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from common.durable import write_file
+from common.fs.durable import write_file
 from common.model import WireGuard
 from worker.network.wireguard import keys
 from worker.network.wireguard.keys import Keyring

@@ -1,7 +1,7 @@
 """Manages this node's WireGuard keys, and its WireGuard device while an encrypted network is in use.
 
 Other nodes' public keys arrive with the peers, and this node's are published in its node description. The VXLAN devices of
-encrypted networks are bound to the WireGuard device, so they have no other path. worker/network/wireguard/seal.py enforces the
+encrypted networks are bound to the WireGuard device, so they have no other path. worker/network/wireguard/leak_guard.py enforces the
 same in the firewall.
 """
 
@@ -14,17 +14,17 @@ from ipaddress import ip_address
 
 import structlog
 
+from common.aio.timeouts import wait_event
 from common.errors import ShoalError
 from common.model import WireGuard
+from common.protocol.wire import Peer
 from common.settings import Settings
-from common.wire import Peer
-from common.within import wait_event
 from worker.network.base import LocalNodeInfo
 from worker.network.kernel import links, nft
 from worker.network.kernel.namespaces import NamespaceThreads
 from worker.network.model import options
 from worker.network.model.live import LiveNetwork
-from worker.network.wireguard import config, device, keys, seal
+from worker.network.wireguard import config, device, keys, leak_guard
 from worker.network.wireguard.config import WireGuardConfig, WireGuardPeer
 from worker.network.wireguard.device import AppliedDevice, DeviceSpec
 from worker.network.wireguard.keychain import KeyringStore
@@ -130,7 +130,7 @@ class WireGuardTunnel:
     def desired_guard_table(self) -> tuple[str, str] | None:
         """Return the name and script of the leak guard table, or None if none is expected."""
         return (
-            (self._table, seal.table_script(self._table, self._name, self._guarded_networks))
+            (self._table, leak_guard.table_script(self._table, self._name, self._guarded_networks))
             if self._guarded_networks is not None and self._networks
             else None
         )
@@ -142,7 +142,7 @@ class WireGuardTunnel:
     async def _sync_guard_table(self) -> None:
         networks = frozenset(held for held in self._networks.values() if held[1])
         if networks != self._guarded_networks:
-            script = seal.table_script(self._table, self._name, networks)
+            script = leak_guard.table_script(self._table, self._name, networks)
             await self._threads.run(partial(nft.apply_script, script))
             self._guarded_networks = networks
 
@@ -179,7 +179,7 @@ class WireGuardTunnel:
         """Remove the device and then its leak guard table, including any left by a previous daemon."""
         if self._applied is not None or self._guarded_networks != frozenset():
             await self._threads.run(partial(device.remove, self._name))
-            await self._threads.run(partial(nft.apply_script, seal.delete_script(self._table)))
+            await self._threads.run(partial(nft.apply_script, leak_guard.delete_script(self._table)))
             self._applied, self._guarded_networks, self._local_address = None, frozenset(), ""
 
     # -- background task

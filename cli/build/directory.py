@@ -1,0 +1,170 @@
+"""Packs a directory into a build context, honoring its .dockerignore."""
+
+from __future__ import annotations
+
+import io
+import os
+import tarfile
+from collections.abc import Iterator
+
+from cli.api.errors import CliError
+from cli.copy.pack import tar_member
+from common.errors import InvalidArgument
+from common.fs.dockerignore import IgnoreMatcher, decode_dockerignore, parse_dockerignore
+
+DOCKERIGNORE = ".dockerignore"
+TAR_END = bytes(2 * tarfile.BLOCKSIZE)  # tar end-of-archive marker
+
+
+class DockerfileNotFound(CliError):
+    def __init__(self, path: str) -> None:
+        super().__init__(f"unable to prepare context: cannot find the Dockerfile {path}: name it by -f")
+        self.path = path
+
+
+class ContextDirectory:
+    """Represents a local directory that is used as a build context.
+
+    `dockerfile` is a path relative to the working directory, or None if the context needs no Dockerfile. `text` is the content of
+    an inline Dockerfile.
+
+    `dockerfile_name` is the Dockerfile's name in the archive. A Dockerfile from outside the directory is added under a random
+    name, which is also appended to the archive's .dockerignore so that COPY never picks it up.
+    """
+
+    def __init__(self, path: str, dockerfile: str | None = "", text: bytes | None = None) -> None:
+        self.root = os.path.realpath(path)
+        self._external_dockerfile = text
+        self.dockerfile_name = f".dockerfile.{os.urandom(8).hex()}"
+        if dockerfile is None:
+            self.dockerfile_name = ""
+        elif text is None:
+            self._locate_dockerfile(dockerfile)
+        try:
+            self._ignore_text = read_dockerignore(
+                self.root, dockerfile or os.path.join(self.root, self.dockerfile_name)
+            )
+            self._ignore = IgnoreMatcher(parse_dockerignore(self._ignore_text))
+        except InvalidArgument as error:
+            raise CliError(error.message) from None
+
+    def _locate_dockerfile(self, dockerfile: str) -> None:
+        path = os.path.abspath(dockerfile) if dockerfile else self._default_dockerfile()
+        if not os.path.isfile(path):
+            raise DockerfileNotFound(path)
+        inside = os.path.relpath(
+            os.path.join(os.path.realpath(os.path.dirname(path)), os.path.basename(path)), self.root
+        )
+        if inside.startswith("../"):
+            self._external_dockerfile = _read_file(path)
+        else:
+            self.dockerfile_name = inside
+
+    def _default_dockerfile(self) -> str:
+        """Return the default Dockerfile path. Like Docker, fall back to the lowercase name."""
+        found = [os.path.join(self.root, name) for name in ("Dockerfile", "dockerfile")]
+        return next((path for path in found if os.path.isfile(path)), found[0])
+
+    def tar_members(self, below: str = "") -> Iterator[bytes]:
+        """Yield the tar stream without its end marker, prefixing each name with `below`. Raises CliError if a file is unreadable."""
+        with tarfile.TarFile(fileobj=io.BytesIO(), mode="w") as archive:
+            if self._external_dockerfile is not None:
+                ignore = f"{self._ignore_text.rstrip()}\n{self.dockerfile_name}\n{DOCKERIGNORE}\n"
+                yield _tar_file_entry(self.dockerfile_name, self._external_dockerfile)
+                yield _tar_file_entry(DOCKERIGNORE, ignore.encode(errors="surrogateescape"))
+            if below:
+                yield _tar_directory_entry(below)
+            for path, name in self.walk():
+                try:
+                    yield from tar_member(archive, path, below + name, owner=False)
+                except OSError as error:
+                    raise CliError(f"cannot read {path}: {error.strerror or error}") from None
+
+    def read_dockerfile(self) -> bytes:
+        """Return the Dockerfile's content. Raises CliError."""
+        return (
+            _read_file(os.path.join(self.root, self.dockerfile_name))
+            if self._external_dockerfile is None
+            else self._external_dockerfile
+        )
+
+    def walk(self) -> Iterator[tuple[str, str]]:
+        """Yield (path, archive name) for each included entry. Raises CliError.
+
+        An excluded directory is omitted even if some of its contents are included.
+        """
+        return self._walk(self.root, "")
+
+    def builder_only_names(self) -> list[str]:
+        """Return the names that are sent only for the builder, which hides them because the directory's .dockerignore excludes them.
+
+        Raises CliError.
+        """
+        path = os.path.join(self.root, DOCKERIGNORE)
+        if self._external_dockerfile is not None or not os.path.isfile(path):
+            return []
+        try:
+            return [
+                *filter(
+                    IgnoreMatcher(parse_dockerignore(decode_dockerignore(_read_file(path)))).excludes,
+                    (self.dockerfile_name, DOCKERIGNORE),
+                )
+            ]
+        except InvalidArgument as error:
+            raise CliError(error.message) from None
+
+    def _walk(self, folder: str, below: str) -> Iterator[tuple[str, str]]:
+        """Yield (path, archive name) for each included entry, directories before their contents."""
+        try:
+            with os.scandir(folder) as found:
+                entries = sorted(found, key=lambda entry: entry.name)
+        except OSError as error:
+            raise CliError(f"cannot read {folder}: {error.strerror or error}") from None
+        for entry in entries:
+            name = below + entry.name
+            kept = self._is_included(name)
+            if kept:
+                yield entry.path, name
+            if entry.is_dir(follow_symlinks=False) and (kept or self._may_include_descendants(name)):
+                yield from self._walk(entry.path, f"{name}/")
+
+    def _is_included(self, name: str) -> bool:
+        """Return whether an entry is sent. The Dockerfile and .dockerignore always are, because the builder reads them."""
+        if name == DOCKERIGNORE and self.dockerfile_name:
+            return self._external_dockerfile is None
+        return name == self.dockerfile_name or not self._ignore.excludes(name)
+
+    def _may_include_descendants(self, name: str) -> bool:
+        return self.dockerfile_name.startswith(f"{name}/") or self._ignore.may_include_below(name)
+
+
+def read_dockerignore(folder: str, dockerfile: str) -> str:
+    """Return the text of the .dockerignore, preferring the Dockerfile-specific file to the directory's. Raises InvalidArgument."""
+    for path in (f"{dockerfile}{DOCKERIGNORE}", os.path.join(folder, DOCKERIGNORE)):
+        if os.path.isfile(path):
+            return decode_dockerignore(_read_file(path))
+    return ""
+
+
+def single_file_archive(name: str, data: bytes) -> Iterator[bytes]:
+    yield _tar_file_entry(name, data) + TAR_END
+
+
+def _tar_directory_entry(name: str) -> bytes:
+    info = tarfile.TarInfo(name)
+    info.type, info.mode = tarfile.DIRTYPE, 0o755
+    return info.tobuf(tarfile.PAX_FORMAT)
+
+
+def _tar_file_entry(name: str, data: bytes) -> bytes:
+    info = tarfile.TarInfo(name)
+    info.size, info.mode = len(data), 0o600
+    return info.tobuf(tarfile.PAX_FORMAT) + data + bytes(-len(data) % tarfile.BLOCKSIZE)
+
+
+def _read_file(path: str) -> bytes:
+    try:
+        with open(path, "rb") as file:
+            return file.read()
+    except OSError as error:
+        raise CliError(f"cannot read {path}: {error.strerror or error}") from None

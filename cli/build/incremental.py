@@ -1,0 +1,132 @@
+"""Uploads large build contexts incrementally.
+
+The daemon caches the directory between builds. The client sends a file listing, followed by only the contents that the daemon
+lacks.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+import time
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any
+
+from cli.api.client import Client
+from cli.api.errors import ApiError, CliError
+from cli.api.response import Response
+from cli.build.directory import ContextDirectory
+from common.protocol.context_transfer import (
+    BUILD_PATH,
+    encode_chunk,
+    encode_entry,
+    encode_record,
+    encode_transfer_header,
+)
+
+# Up to these limits, a plain archive is just as fast and leaves nothing cached on the daemon.
+_MAX_ARCHIVE_FILES, _MAX_ARCHIVE_BYTES = 200, 4 << 20
+_CHUNK_SIZE = 1 << 18
+
+
+class IncrementalContext:
+    """Lists the current contents of a context directory and uploads them. Raises CliError."""
+
+    def __init__(self, folder: ContextDirectory) -> None:
+        self._directory = folder
+        self._paths: list[str] = []
+        self._content_indexes: list[int] = []  # indexes of files with content
+        self._total_size = 0
+        self._hard_link_names: dict[tuple[int, int], str] = {}  # first name of each hard-linked inode
+        self._listed_directories = {""}
+        self._scan_time_ns = time.time_ns()
+        self._listing = bytearray()
+        unseen = folder.builder_only_names()
+        for path, name in folder.walk():
+            try:
+                self._add_parent_directories(name.rpartition("/")[0])
+                if name not in unseen:
+                    self._add_entry(path, name)
+            except OSError as error:
+                raise CliError(f"cannot read {path}: {error.strerror or error}") from None
+
+    @property
+    def is_large(self) -> bool:
+        return len(self._paths) > _MAX_ARCHIVE_FILES or self._total_size > _MAX_ARCHIVE_BYTES
+
+    def _add_parent_directories(self, name: str) -> None:
+        """Add any excluded parent directories of an included entry, as extracting an archive would."""
+        if name not in self._listed_directories:
+            self._add_parent_directories(name.rpartition("/")[0])
+            self._add_entry(os.path.join(self._directory.root, name), name, stat.S_IFDIR | 0o755)
+
+    def _add_entry(self, path: str, name: str, mode: int = 0) -> None:
+        status, link = os.lstat(path), ""
+        mode = mode or status.st_mode
+        if stat.S_ISREG(mode):
+            first = (
+                self._hard_link_names.setdefault((status.st_dev, status.st_ino), name) if status.st_nlink > 1 else name
+            )
+            if first != name:
+                link = first
+            elif status.st_size:
+                self._content_indexes.append(len(self._paths))
+                self._total_size += min(status.st_size, 512 * status.st_blocks)  # archives omit sparse holes
+        elif stat.S_ISDIR(mode):
+            self._listed_directories.add(name)
+        elif stat.S_ISLNK(mode):
+            link = os.readlink(path)
+        self._paths.append(path)
+        self._listing += encode_record(encode_entry(name, mode, status, link, self._scan_time_ns))
+
+    def start_build(self, client: Client, query: Mapping[str, Any], headers: Mapping[str, str]) -> Response | None:
+        """Start the build, or return None if the daemon does not support incremental contexts. Raises CliError."""
+        name = f"{self._directory.root} on {os.uname().nodename}"
+        query = {**query, "folder": name.encode(errors="backslashreplace").decode()}
+
+        def send(numbers: Collection[int]) -> Response:
+            return client.stream("POST", BUILD_PATH, query=query, body=self._request_body(numbers), headers=headers)
+
+        try:
+            return send(())
+        except ApiError as error:
+            if error.status == 404:
+                return None
+            wanted = _missing_indexes(error)
+        try:
+            return send(sorted(set(wanted).intersection(self._content_indexes)))
+        except ApiError as error:
+            _missing_indexes(error)
+        return send(self._content_indexes)  # another build or a prune changed the cache, so send everything
+
+    def _request_body(self, numbers: Collection[int]) -> Iterator[bytes]:
+        yield encode_record(self._directory.read_dockerfile()) + encode_transfer_header(bytes(self._listing), numbers)
+        for number in numbers:
+            path = self._paths[number]
+            try:
+                yield from _file_chunks(number, path)
+            except OSError as error:
+                raise CliError(f"cannot read {path}: {error.strerror or error}") from None
+
+
+def _missing_indexes(error: ApiError) -> list[int]:
+    """Return the indexes of the files that the daemon requests in a 409 response. Re-raise any other error."""
+    if error.status != 409 or not isinstance(error.response_body, dict) or "Wanted" not in error.response_body:
+        raise error
+    return list(error.response_body["Wanted"])
+
+
+def _file_chunks(number: int, path: str) -> Iterator[bytes]:
+    """Yield a file's content in framed chunks.
+
+    Since the scan, the file may have been replaced by a symlink or a FIFO, and it may keep growing.
+    """
+    file = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+    try:
+        left = os.fstat(file).st_size
+        while left > 0 and (data := os.read(file, min(left, _CHUNK_SIZE))):
+            left -= len(data)
+            yield encode_chunk(number, data)
+    finally:
+        os.close(file)
+    yield encode_chunk(number, b"")

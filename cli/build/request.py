@@ -1,0 +1,120 @@
+"""Sends a build request to the daemon and streams the builder's events back."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import zlib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from typing import Any, NamedTuple
+
+from cli.api.client import Client
+from cli.credentials import CredentialStore, encode_auth_header
+from common.notation.fields import parse_fields
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from cli.build.ssh_agents import SshAgent
+
+SECRETS_HEADER = "X-Shoal-Build-Secrets"  # a header keeps secrets out of URLs and files
+_SECRET_FIELDS = ("id", "src", "source", "env", "type")
+_MAX_SECRET_SIZE = 500 * 1024  # bytes, same limit as BuildKit
+
+
+class BuildSources(NamedTuple):
+    """Holds the inputs of a build.
+
+    `place` is the context location as the user gave it, `text` an inline Dockerfile, and `contexts` the additional contexts by
+    name.
+    """
+
+    place: str
+    dockerfile: str = ""
+    text: bytes | None = None
+    secrets: Sequence[tuple[str, bytes]] = ()
+    contexts: Mapping[str, str] = {}
+    agents: Sequence[SshAgent] = ()
+
+
+@contextmanager
+def stream_build(
+    client: Client, query: Mapping[str, Any], sources: BuildSources, *, compress: bool = False
+) -> Iterator[Iterator[dict[str, Any]]]:
+    """Start a build and yield its event stream. Raises CliError.
+
+    `query` holds the POST /build parameters, except those derived from `sources`.
+    """
+    from cli.build.context import open_context
+    from cli.build.incremental import IncrementalContext
+    from cli.build.named_contexts import open_named_contexts
+    from cli.build.ssh_agents import forward_ssh_agents
+
+    headers = {
+        "X-Registry-Config": encode_auth_header(CredentialStore().get_all()),
+        "X-Shoal-Events": "1",
+        **secret_header(sources.secrets),
+    }
+    with ExitStack() as stack:
+        further = open_named_contexts(sources.contexts, stack)
+        context = open_context(sources.place, sources.dockerfile, stack, sources.text, further.folders)
+        query = {**query, "dockerfile": context.dockerfile}
+        if further.told:
+            query["contexts"] = json.dumps(further.told)
+        if sources.agents:
+            query |= {"buildid": os.urandom(16).hex(), "ssh": [id for id, _ in sources.agents]}
+            stack.enter_context(forward_ssh_agents(client, query["buildid"], sources.agents))
+        listed = IncrementalContext(context.folder) if context.folder and not compress else None
+        answer = listed.start_build(client, query, headers) if listed and listed.is_large else None
+        if answer is None:
+            body = _gzip_chunks(context.body) if compress else context.body
+            answer = client.stream("POST", "/build", query=query, body=body, kind="application/x-tar", headers=headers)
+        yield stack.enter_context(answer).iter_json()
+
+
+def _gzip_chunks(pieces: Iterable[bytes]) -> Iterator[bytes]:
+    packer = zlib.compressobj(wbits=31)
+    for piece in pieces:
+        yield packer.compress(piece)
+    yield packer.flush()
+
+
+def parse_secret(text: str) -> tuple[str, bytes]:
+    """Parse "id=token,src=token.txt" or "id=token,env=TOKEN" into (ID, content). Raises ValueError.
+
+    A bare ID names an environment variable or a file.
+    """
+    fields = {name: value or "" for name, value in parse_fields(text, _SECRET_FIELDS)}
+    id, path = fields.get("id", ""), fields.get("src") or fields.get("source") or ""
+    kind, variable = fields.get("type", ""), fields.get("env", "")
+    if kind not in ("", "file", "env"):
+        raise ValueError(f"invalid type {kind!r} of a secret in {text!r}: file or env")
+    if not id:
+        raise ValueError(f"invalid secret {text!r}: write id=NAME,src=FILE or id=NAME,env=VARIABLE")
+    if kind == "env" and not variable:
+        variable, path = path or id, ""
+    if not (path or variable):
+        variable, path = (id, "") if kind != "file" and id in os.environ else ("", id)
+    return id, _read_secret(id, path, variable)
+
+
+def _read_secret(id: str, path: str, variable: str) -> bytes:
+    if variable:
+        if variable not in os.environ:
+            raise ValueError(f"the variable {variable} for the secret {id!r} is not set")
+        return os.environb[variable.encode()]
+    try:
+        with open(path, "rb") as file:
+            data = file.read(_MAX_SECRET_SIZE + 1)
+    except OSError as error:
+        raise ValueError(f"the secret {id!r} cannot be read from {path}: {error.strerror or error}") from None
+    if len(data) > _MAX_SECRET_SIZE:
+        raise ValueError(f"the secret {id!r} is larger than {_MAX_SECRET_SIZE} bytes")
+    return data
+
+
+def secret_header(secrets: Iterable[tuple[str, bytes]]) -> dict[str, str]:
+    """Return the header that carries the build secrets, or {} if there are none."""
+    packed = {id: base64.b64encode(content).decode() for id, content in secrets}
+    return {SECRETS_HEADER: base64.urlsafe_b64encode(json.dumps(packed).encode()).decode()} if packed else {}

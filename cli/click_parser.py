@@ -1,0 +1,210 @@
+"""Converts the command declarations to click commands, for help, completion and usage errors."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import click
+
+from cli import catalog
+from cli.api.errors import EXIT_DAEMON
+from cli.catalog import CommandEntry, load_command
+from cli.flags import suggest
+from cli.flags.bool_flags import extract_bool_flags
+from cli.flags.grammar import BadParameter, Choice, Command, Context, FloatRange, Parameter
+from common.masking import mask_credentials
+
+_HELP_WIDTH = 120
+
+
+class LazyGroup(click.Group):
+    """Loads the commands of a catalog table on demand. `session` creates the Session from the global options."""
+
+    session: Callable[..., Any]
+
+    def __init__(self, *, table: Mapping[str, CommandEntry], **attrs: Any) -> None:
+        super().__init__(**attrs, context_settings={"max_content_width": _HELP_WIDTH})
+        self._table = table
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return [name for name, entry in self._table.items() if entry.section]
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        entry = self._table.get(cmd_name)
+        if entry is None:
+            return None
+        if isinstance(entry.target, dict):
+            return LazyGroup(name=cmd_name, table=entry.target, help=entry.summary)
+        return ClickCommand(cmd_name, load_command(entry))
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        name = args[0]
+        if not name.startswith("-") and name not in self._table:
+            raise click.UsageError(suggest.unknown_command_message(ctx.command_path, self._table, args), ctx)
+        return super().resolve_command(ctx, args)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        sections: dict[str, list[tuple[str, str]]] = {}
+        for name in self.list_commands(ctx):
+            entry = self._table[name]
+            sections.setdefault(entry.section, []).append((name, entry.summary))
+        for title, rows in sections.items():
+            with formatter.section(title):
+                formatter.write_dl(rows)
+
+
+class ClickCommand(click.Command):
+    """Adapts a command to click, with Docker's conventions: boolean flags with values, its usage line, and examples in the help."""
+
+    def __init__(self, name: str, declared: Command) -> None:
+        settings = {
+            "allow_interspersed_args": declared.interspersed,
+            "allow_extra_args": True,
+            "max_content_width": _HELP_WIDTH,
+        }
+        parameters = [_to_click_parameter(parameter) for parameter in declared.parameters]
+        super().__init__(
+            name,
+            params=parameters,
+            short_help=declared.summary,
+            help=declared.function.__doc__,
+            context_settings=settings,
+        )
+        self._declared = declared
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        rest, given = extract_bool_flags(args, self.get_params(ctx), ctx.allow_interspersed_args)
+        try:
+            left = super().parse_args(ctx, rest)
+        except click.UsageError as error:
+            error.ctx = error.ctx or ctx
+            raise
+        if left and not ctx.resilient_parsing:
+            raise click.UsageError(suggest.extra_arguments_message(ctx.command_path, self._declared, left), ctx)
+        ctx.params.update(given)
+        return left
+
+    def invoke(self, ctx: click.Context) -> None:
+        self._declared.run(Context(self._declared, ctx.params, ctx.obj, ctx.command_path))
+
+    def format_usage(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        formatter.write_usage(ctx.command_path, f"[OPTIONS] {self._declared.usage}".rstrip())
+
+    def format_help_text(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        text = "\n\n".join(part for part in (self.short_help, inspect.cleandoc(self.help or "")) if part)
+        formatter.write_paragraph()
+        with formatter.indentation():
+            formatter.write_text(text)
+
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        if self._declared.examples:
+            with formatter.section("Examples"):
+                for example in self._declared.examples:
+                    formatter.write(f"{'':>{formatter.current_indent}}{example}\n")
+
+
+def _to_click_parameter(own: Parameter) -> click.Parameter:
+    attrs = dict(own.attrs)
+    if "type" in attrs:
+        attrs["type"] = _to_click_type(attrs["type"])
+    if callback := attrs.get("callback"):
+        attrs["callback"] = _to_click_callback(own, callback)
+    if own.names:
+        return click.Option(list(own.declarations), **attrs)
+    return click.Argument(list(own.declarations), shell_complete=_complete_argument, **attrs)
+
+
+def _complete_argument(ctx: click.Context, param: click.Parameter, begin: str) -> list[str]:
+    from cli.names.complete import complete_names
+
+    first = ctx.find_root()
+    assert isinstance(first.command, LazyGroup)
+    return complete_names(first.command.session(**first.params), param.metavar or "", begin)
+
+
+def _to_click_type(kind: Any) -> Any:
+    if isinstance(kind, Choice):
+        return click.Choice(kind.choices)
+    if isinstance(kind, FloatRange):
+        return click.FloatRange(kind.low, kind.high)
+    return kind if isinstance(kind, type) else _ClickValueType(kind)
+
+
+class _ClickValueType(click.ParamType):  # type: ignore[type-arg]
+    """Adapts a ValueType to click."""
+
+    def __init__(self, kind: Any) -> None:
+        self.name, self._read = kind.name, kind.read
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if not isinstance(value, str):
+            return value
+        try:
+            return self._read(value)
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+
+
+def _to_click_callback(
+    own: Parameter, callback: Callable[..., Any]
+) -> Callable[[click.Context, click.Parameter, Any], Any]:
+    def call(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
+        try:
+            return callback(ctx, own, value)
+        except BadParameter as error:
+            raise click.BadParameter(error.message, ctx, param) from None
+
+    return call
+
+
+def create_root_group(declared: Command) -> LazyGroup:
+    """Create the root command group. `declared` holds the global options."""
+    group = LazyGroup(
+        table=catalog.ROOT,
+        params=[_to_click_parameter(parameter) for parameter in declared.parameters],
+        help=declared.function.__doc__,
+        callback=lambda **params: None,
+    )
+
+    @click.pass_context
+    def create_session(ctx: click.Context, /, **params: Any) -> None:
+        ctx.obj = declared.function(**params)
+
+    group.callback, group.session = create_session, declared.function
+    return group
+
+
+def _format_usage_error(error: click.UsageError, args: list[str]) -> str:
+    if not isinstance(error, click.NoSuchOption) or error.ctx is None:
+        return error.format_message()
+    name, command = error.option_name, error.ctx.command
+    if isinstance(command, LazyGroup) and (place := suggest.command_for_misplaced_option(name, args)):
+        return f"{name} is an option of `shoal {place}`: write it behind that"
+    known = [one for parameter in command.get_params(error.ctx) for one in parameter.opts]
+    near = suggest.closest_option(name, known)
+    return f"{error.ctx.command_path} has no option {name}" + (f". Did you mean {near}?" if near else "")
+
+
+def run(group: click.Group, args: list[str]) -> int:
+    """Run a command line through click, printing help or usage errors, and return the exit code."""
+    try:
+        with group.make_context("shoal", args) as ctx:
+            group.invoke(ctx)
+    except click.exceptions.Exit as end:
+        return end.exit_code
+    except click.exceptions.NoArgsIsHelpError as help:
+        click.echo(help.message)
+    except click.UsageError as error:
+        path = error.ctx.command_path if error.ctx else "shoal"
+        click.echo(
+            f"{mask_credentials(_format_usage_error(error, args))}\nRun '{path} --help' for more information", err=True
+        )
+        bad_option = isinstance(error, (click.NoSuchOption, click.BadOptionUsage)) or (
+            isinstance(error, click.BadParameter) and isinstance(error.param, click.Option)
+        )
+        return EXIT_DAEMON if bad_option else 1
+    return 0

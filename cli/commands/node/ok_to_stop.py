@@ -1,0 +1,44 @@
+"""Implements `shoal node ok-to-stop`."""
+
+from __future__ import annotations
+
+from cli.api.errors import SilentExit
+from cli.api.urls import object_path
+from cli.commands.node.inspect import local_node_id
+from cli.commands.system.doctor import FINDING_COLUMNS, format_findings
+from cli.escape import escape_controls
+from cli.flags import grammar
+from cli.flags.grammar import command
+from cli.flags.shared import list_format_option, name_argument
+from cli.session import Session
+from cli.show.listing import print_list
+from cli.show.style import should_use_color
+
+
+@command(
+    usage="self|NODE",
+    examples=["shoal node ok-to-stop worker1", "shoal node ok-to-stop self && reboot"],
+)
+@list_format_option
+@name_argument("NODE", "node")
+@grammar.pass_session
+def ok_to_stop(session: Session, node: str, form: str) -> None:
+    """Looks at the managers' quorum, at services that run nowhere else or have their data only there, at containers outside of services
+    that would not start again, and at the cluster's registry. The exit code is 0 if all goes on while the node is away, and 1 if
+    something does not."""
+    wanted = local_node_id(session.client) if node == "self" else node
+    found = session.client.get(f"{object_path('shoal/v1/cluster/nodes', wanted)}/absence")
+    if form:
+        print_list(found["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], form=form)
+    elif found["findings"]:
+        print(
+            f"{escape_controls(found['node'])} should not stop now:",
+            *format_findings(found["findings"], colour=should_use_color()),
+            sep="\n",
+        )
+    else:
+        print(f"{escape_controls(found['node'])} may stop now.")
+        if count := found["returning"]:
+            print(f"Containers outside of services that start again with it: {count}.")
+    if found["findings"]:
+        raise SilentExit(1)

@@ -1,0 +1,48 @@
+"""Reports errors and warnings in compose files, with file name and line number."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+from cli.api.errors import CliError
+from cli.flags.grammar import echo
+from common.compose.errors import ComposeError
+from common.composefile.document import YamlSyntaxError
+from common.composefile.interpolate import unset_warning
+from common.composefile.load import Compose
+from common.errors import InvalidArgument
+
+EXIT_INVALID_COMPOSE = 15  # same code as Docker Compose
+
+
+@contextmanager
+def reporting_compose_errors(exit_code: int = 1, file: Compose | None = None) -> Iterator[None]:
+    """Convert InvalidArgument raised in the block into a CliError that points to the location in the file."""
+    try:
+        yield
+    except InvalidArgument as error:
+        raise CliError(_format_error(error, file), exit_code) from None
+
+
+def print_compose_warnings(compose: Compose) -> Compose:
+    """Print the file's warnings to stderr and return `compose` unchanged."""
+    for note in compose.warnings:
+        echo(note, err=True)
+    return compose
+
+
+def warn_unset_variable(name: str, place: str) -> None:
+    echo(unset_warning(name, place), err=True)
+
+
+def raise_compose_errors(faults: Sequence[ComposeError], file: Compose, exit_code: int = 1) -> None:
+    """Raise a CliError that lists all `faults`, if there are any."""
+    if faults:
+        raise CliError("\n".join(file.format_error(fault) for fault in faults), exit_code)
+
+
+def _format_error(error: InvalidArgument, file: Compose | None) -> str:
+    if file and isinstance(error, ComposeError):
+        return file.format_error(error)
+    return f"{error.message}\n{error.excerpt}" if isinstance(error, YamlSyntaxError) else error.message

@@ -1,0 +1,70 @@
+"""Starts the dashboard server, opens the browser and waits for Ctrl-C."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import signal
+from collections.abc import Mapping
+from functools import partial
+
+import structlog
+
+from cli.api.client import Client
+from cli.api.errors import ApiError, CliError
+from cli.browser import open_browser
+from cli.dashboard.auth import BrowserAuth
+from cli.dashboard.proxy import open_daemon_proxy
+from cli.dashboard.server import DashboardServer, Json
+from cli.endpoint import Endpoint
+from cli.flags.grammar import echo
+from cli.stack.node import DeployNode
+from cli.stack.request import complete_deployment
+from common.aio import asyncio311
+from common.errors import Unavailable
+from common.web import dashboard
+
+_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+
+def run_dashboard(endpoint: Endpoint, client: Client, name: str, port: int, *, browser: bool) -> None:
+    """Serve the dashboard until a signal arrives. `name` is the selected context, or "". Raises CliError."""
+    try:
+        files = dashboard.load_static_files()
+    except Unavailable as error:
+        raise CliError(error.message) from None
+    session = _fetch_session_info(client)
+    session |= {"server": name or session["server"], "login": False}  # a logout could not be undone
+    # Errors are shown in the page, so they are not logged.
+    structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
+    asyncio311.patch_asyncio()
+    asyncio.run(_serve(endpoint, client, files, session, port, browser=browser))
+
+
+def _fetch_session_info(client: Client) -> Json:
+    try:
+        found: Json = client.get(f"{dashboard.PREFIX}/session")
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        raise CliError(
+            "this daemon knows no dashboard: it is not Shoal's, or of an earlier release, to be upgraded first"
+        ) from None
+    return found
+
+
+async def _serve(
+    endpoint: Endpoint, client: Client, files: Mapping[str, bytes], session: Json, port: int, *, browser: bool
+) -> None:
+    loop, ended = asyncio.get_running_loop(), asyncio.Event()
+    for number in _STOP_SIGNALS:
+        loop.add_signal_handler(number, ended.set)
+    async with open_daemon_proxy(endpoint) as daemon:
+        server = DashboardServer(
+            daemon, BrowserAuth(), files, session, partial(complete_deployment, DeployNode(client))
+        )
+        async with server.open(port) as address:
+            echo(f"The dashboard of {session['server']} is at\n\n    {address}\n\nfor one browser. Ctrl-C ends it.")
+            if browser:
+                open_browser(address)
+            await ended.wait()

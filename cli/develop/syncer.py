@@ -1,0 +1,198 @@
+"""Syncs files into one container on any node, then restarts it or runs its exec hooks."""
+
+from __future__ import annotations
+
+import io
+import math
+import os
+import tarfile
+import time
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from pathlib import PurePosixPath
+from threading import BoundedSemaphore, Thread
+from typing import Any
+
+from cli.api.client import Client
+from cli.api.errors import ApiError, CliError
+from cli.api.execs import wait_exec_exit_code
+from cli.api.urls import object_path
+from cli.copy.pack import tar_member
+from cli.develop.changes import NEVER_SYNCED, PendingSync
+from cli.develop.targets import SyncTarget
+from cli.terminal.frames import FrameDecoder
+from common.aio.backoff import Backoff
+
+_STARTUP_FAILURE_WINDOW = 10.0  # seconds after the first sync in which a failure is blamed on missing files
+_SYNC_SEMAPHORE = BoundedSemaphore(32)  # limits how many containers sync concurrently
+ExecHook = dict[str, Any]
+
+
+class ContainerSyncer:
+    """Keeps one container in sync, using a separate thread so that an unresponsive node does not delay the others.
+
+    `name` is the task's name. `had` is the last change that the container had when it was first seen, and `begun` the latest
+    change at that time.
+    """
+
+    def __init__(
+        self, client: Client, seen: SyncTarget, name: str, had: int, begun: int, say: Callable[[str], None]
+    ) -> None:
+        self.target, self.synced_sequence, self.start_sequence = seen, had, begun
+        self.error = ""
+        self._restart_pending = False  # the process has exited and must rerun with the changes
+        self._first_synced_at = -math.inf  # when the container first received its files
+        self._client, self._id, self._name, self._report = client, seen.container, name, say
+        self._thread: Thread | None = None
+        self._backoff, self._retry_at = Backoff(1.0, 10.0), 0.0
+
+    @property
+    def can_sync(self) -> bool:
+        """Whether no sync is in progress and the retry delay has passed."""
+        return (self._thread is None or not self._thread.is_alive()) and time.monotonic() >= self._retry_at
+
+    @property
+    def needs_restart(self) -> bool:
+        """Whether the process has exited and should run again now that its files are synced."""
+        in_vain = self.target.state == "failed" and time.monotonic() - self._first_synced_at < _STARTUP_FAILURE_WINDOW
+        return self.target.has_exited and (self._restart_pending or in_vain)
+
+    def mark_restarted(self) -> None:
+        """Record that a new task has been started in place of this one."""
+        self._restart_pending, self._first_synced_at = False, -math.inf
+
+    def start_sync(self, due: PendingSync) -> None:
+        if not (due.files or due.restart):
+            self.synced_sequence = due.until
+            return
+        self._thread = Thread(target=self._sync_with_limit, args=(due,), daemon=True)
+        self._thread.start()
+
+    def _sync_with_limit(self, due: PendingSync) -> None:
+        with _SYNC_SEMAPHORE:
+            self._apply_changes(due)
+
+    def _apply_changes(self, due: PendingSync) -> None:
+        try:
+            self._sync_files(due.files, due.tops)
+            done = [f"{len(due.files)} file{'s' * (len(due.files) != 1)} synced"] if due.files else []
+            if self.synced_sequence == NEVER_SYNCED and due.files:
+                self._first_synced_at = time.monotonic()
+            if self.target.has_exited:
+                self._restart_pending = self._restart_pending or due.restart
+            elif (state := self._fetch_container_state()) == "exited" or (state == "created" and due.commands):
+                self._schedule_retry()  # wait for the task's state to update; hooks need a running process
+                return
+            elif state != "created":  # a process that has not started yet will see the new files
+                done += self._run_post_sync_actions(due)
+            self.synced_sequence = self.start_sequence = due.until
+            self.error = ""
+            self._backoff.reset()
+            if done:
+                self._report(f"{self._name}: {', '.join(done)}")
+        except CliError as error:
+            self._record_failure(error.message)
+
+    def _record_failure(self, trouble: str) -> None:
+        if trouble != self.error:
+            self._report(f"{self._name}: {trouble}")
+        self.error = trouble
+        self._schedule_retry()
+
+    def _schedule_retry(self) -> None:
+        self._retry_at = time.monotonic() + self._backoff.next_delay()
+
+    def _sync_files(self, files: Mapping[str, str], tops: Collection[str]) -> None:
+        kept, gone = _split_uploads_and_removals(files, tops)
+        where = object_path("containers", self._id, "archive")
+        try:
+            if gone:
+                self._client.post(f"{where}/remove", {"Paths": gone})
+        except ApiError as error:
+            if error.status >= 500:
+                raise
+            self._report(f"{self._name}: what is gone here stays there: {error.reason}")
+        if kept:
+            query = {"path": "/", "copyUIDGID": True, "keepLinks": True}
+            self._client.stream("PUT", where, query=query, body=_pack_files(kept), kind="application/x-tar").close()
+
+    def _fetch_container_state(self) -> str:
+        return str(self._client.get(object_path("containers", self._id, "json"))["State"]["Status"])
+
+    def _run_post_sync_actions(self, due: PendingSync) -> Iterator[str]:
+        """Restart the container and run the exec hooks as required, yielding a description of each action."""
+        if due.restart:
+            self._client.post(object_path("containers", self._id, "restart"))
+            yield "restarted"
+        # a failed hook is not retried, since it would fail again
+        self.synced_sequence = self.start_sequence = due.until
+        for hook in due.commands:
+            self._run_hook(hook)
+            yield f"ran {' '.join(hook['Command'])}"
+
+    def _run_hook(self, hook: ExecHook) -> None:
+        """Run an exec hook and print its output. Raises CliError if it fails."""
+        words = {"Cmd" if name == "Command" else name: value for name, value in hook.items()}
+        made = self._client.post(
+            object_path("containers", self._id, "exec"), {**words, "AttachStdout": True, "AttachStderr": True}
+        )["Id"]
+        output, splitter = b"", FrameDecoder()
+        with self._client.hijack(object_path("exec", made, "start"), {"Detach": False, "Tty": False}) as connection:
+            while data := connection.read_some():
+                output += b"".join(payload for _, payload in splitter.feed(data))
+        for line in output.decode(errors="replace").splitlines():
+            self._report(f"{self._name}: {line}")
+        if code := wait_exec_exit_code(self._client, made):
+            raise CliError(f"the command {' '.join(hook['Command'])[:200]!r} ended with exit code {code}")
+
+
+def _split_uploads_and_removals(files: Mapping[str, str], tops: Collection[str]) -> tuple[dict[str, str], list[str]]:
+    """Split files into those to upload and those to remove first.
+
+    Paths whose parent directory is being replaced by a file or symlink disappear with it and need no removal.
+    """
+    gone = {target for target, path in files.items() if _is_deleted(path, tops)}
+    kept = {target: path for target, path in sorted(files.items()) if target not in gone}
+    flat = {target for target, path in kept.items() if os.path.islink(path) or not os.path.isdir(path)}
+    return kept, [
+        target for target in _outermost_paths(gone) if flat.isdisjoint(map(str, PurePosixPath(target).parents))
+    ]
+
+
+def _is_deleted(path: str, tops: Collection[str]) -> bool:
+    """Return whether a file was deleted.
+
+    An inaccessible file may still exist. A file whose parent directory became a symlink counts as deleted.
+    """
+    folder = path
+    while folder not in tops:
+        folder = os.path.dirname(folder)
+        if folder not in tops and os.path.islink(folder):
+            return True
+    try:
+        os.lstat(path)
+    except (FileNotFoundError, NotADirectoryError):
+        return True
+    except OSError:
+        return False
+    return False
+
+
+def _outermost_paths(paths: Iterable[str]) -> Iterator[str]:
+    """Yield the paths that are not inside another of the paths."""
+    last = ""
+    for path in sorted(paths, key=lambda path: path.split("/")):
+        if not last or not path.startswith(f"{last}/"):
+            last = path
+            yield path
+
+
+def _pack_files(files: Mapping[str, str]) -> Iterator[bytes]:
+    with tarfile.TarFile(fileobj=io.BytesIO(), mode="w") as archive:
+        for target, path in files.items():
+            try:
+                yield from tar_member(archive, path, target, owner=False)
+            except FileNotFoundError:
+                continue  # the next scan reports the deletion
+            except OSError as error:
+                raise CliError(f"cannot read {path}: {error.strerror or error}") from None
+    yield bytes(2 * tarfile.BLOCKSIZE)

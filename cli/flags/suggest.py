@@ -1,0 +1,77 @@
+"""Suggests corrections for unknown commands, unknown options and extra arguments."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+
+from cli.catalog import ROOT, CommandEntry, load_command
+from cli.flags.grammar import Command
+from common.text.suggest import closest_match
+
+_PROGRAM_NAMES = ("compose", "docker", "docker-compose", "shoal")  # typed before the command out of habit
+_COMMAND_ALIASES = {"list": "ls", "remove": "rm", "delete": "rm"}
+_ALTERNATIVE_COMMANDS = {
+    "shoal ls": ["shoal ps", "shoal service ls", "shoal images"],
+    "shoal service restart": ["shoal service update --force SERVICE"],
+    "shoal service start": ["shoal service scale SERVICE=1"],
+    "shoal service stop": ["shoal service scale SERVICE=0"],
+}
+_OPTION_SYNONYMS = {
+    "--port": "--publish",
+    "--environment": "--env",
+    "--background": "--detach",
+    "--scale": "--replicas",
+}
+_MAX_SUGGESTIONS = 3
+
+
+def unknown_command_message(path: str, table: Mapping[str, CommandEntry], args: Sequence[str]) -> str:
+    """Return the error message for args[0], which is not a command in `table`."""
+    name = _COMMAND_ALIASES.get(args[0], args[0])
+    if table is ROOT and name in _PROGRAM_NAMES and args[1:] and (found := _matching_commands(args[1])):
+        return f"there is no `{path} {name}`: write `{found[0]}`"
+    found = _ALTERNATIVE_COMMANDS.get(f"{path} {name}") or ([f"{path} {name}"] if name in table else [])
+    if table is ROOT:
+        found = found or _matching_commands(name)
+    if 0 < len(found) <= _MAX_SUGGESTIONS:
+        return f"unknown command: {path} {args[0]}: write {' or '.join(f'`{one}`' for one in found)}"
+    near = closest_match(name, table)
+    return f"unknown command: {path} {name}" + (f". Did you mean {near!r}?" if near else "")
+
+
+def _matching_commands(name: str) -> list[str]:
+    """Return the full commands that a word may refer to, or only the top-level command if there is one."""
+    name = _COMMAND_ALIASES.get(name, name)
+    if name in ROOT:
+        return [f"shoal {name}"]
+    groups = {group: entry.target for group, entry in ROOT.items() if isinstance(entry.target, dict)}
+    if "ls" in groups.get(name.removesuffix("s"), ()):
+        return [f"shoal {name.removesuffix('s')} ls"]
+    return [f"shoal {group} {name}" for group, table in groups.items() if name in table and table[name].section]
+
+
+def closest_option(name: str, known: Collection[str]) -> str:
+    """Return the known option that is closest to `name`, or "" if none is close."""
+    if not name.startswith("--"):
+        return ""
+    also = {word: other for word, other in _OPTION_SYNONYMS.items() if other in known}
+    near = closest_match(name, [*also, *(one for one in known if one.startswith("--"))])
+    return also.get(near, near)
+
+
+def extra_arguments_message(path: str, declared: Command, words: Sequence[str]) -> str:
+    """Return the error message for more arguments than the command accepts."""
+    if any(not parameter.names for parameter in declared.parameters):
+        return f"too many arguments: {' '.join(words)}. Write `{path} {declared.usage}`"
+    filtered = any("--filter" in parameter.names for parameter in declared.parameters)
+    return f"`{path}` takes no arguments: " + (
+        f"write --filter name={words[0]}" if filtered else f"leave out {words[0]!r}"
+    )
+
+
+def command_for_misplaced_option(name: str, args: Sequence[str]) -> str:
+    """Return the command in `args` that accepts the option `name`, which was written before it, or ""."""
+    word = next((word for word in args if word in ROOT), "")
+    if not word or isinstance(ROOT[word].target, dict):
+        return ""
+    return word if any(name in parameter.names for parameter in load_command(ROOT[word]).parameters) else ""

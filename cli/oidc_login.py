@@ -1,0 +1,140 @@
+"""Implements `shoal login tcp://HOST:PORT`.
+
+The user signs in to the cluster's OpenID Connect provider in a browser, which is then redirected to a loopback port (RFC 8252).
+The result is a context with a client certificate, which `docker` could also use.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import secrets
+import time
+from base64 import urlsafe_b64encode
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from typing import Any
+from urllib.parse import parse_qs, urlencode, urlsplit
+
+from cli import contexts
+from cli.api.client import Client
+from cli.api.errors import ApiError, CliError
+from cli.browser import open_browser
+from cli.endpoint import ConnectionOptions, Endpoint, TlsConfig, parse_daemon_address
+from cli.escape import escape_controls
+from cli.flags.grammar import echo
+from common.fs.textfiles import read_text
+from common.identity.csr import generate_key_and_csr
+
+SIGN_IN_PATH = "/shoal/v1/sign-in"
+SIGN_IN_TIMEOUT = 300.0  # seconds
+_SUCCESS_PAGE = "You are signed in to the cluster. Close this window, and go on at the command line."
+_FAILURE_PAGE = "The sign-in did not work. The command line says why."
+
+
+def sign_in(server: str, choice: ConnectionOptions) -> None:
+    """Sign in through the browser, and create or renew the context. Raises CliError."""
+    name = choice.context or parse_daemon_address(server).host
+    authority = choice.cacert or _existing_ca_file(name, server)
+    endpoint = parse_daemon_address(server, TlsConfig(ca=authority))
+    client = Client(endpoint)
+    with _CallbackServer() as listener:
+        verifier, nonce = secrets.token_urlsafe(48), secrets.token_urlsafe()
+        echo(f"Sign in at\n\n    {(address := _authorization_url(client, listener, verifier, nonce))}\n", err=True)
+        open_browser(address)
+        code = listener.wait_for_code()
+        key, csr = generate_key_and_csr()
+        asked = {"code": code, "verifier": verifier, "nonce": nonce, "redirect": listener.redirect_uri, "csr": csr}
+        answer = client.post(SIGN_IN_PATH, asked)
+    _save_context(name, endpoint, authority, key, answer)
+    print(f"Signed in as {escape_controls(answer['name'])}. Use the cluster by `shoal --context {name}`")
+
+
+def _existing_ca_file(name: str, server: str) -> str:
+    """Return the CA file of the existing context that this sign-in renews, or "". Raises CliError."""
+    contexts.check_name(name)
+    if name not in contexts.list_contexts():
+        return ""
+    known = contexts.load(name)["Endpoints"]["docker"]
+    if known["Host"] != parse_daemon_address(server).url:
+        raise CliError(
+            f'context "{name}" is for {known["Host"]}: choose another name by `shoal --context NAME login {server}`'
+        )
+    return str((known.get("TLS") or {}).get("ca", ""))
+
+
+def _authorization_url(client: Client, listener: _CallbackServer, verifier: str, nonce: str) -> str:
+    """Build the provider's authorization URL, with a PKCE challenge. Raises CliError."""
+    try:
+        where = client.get(SIGN_IN_PATH)["address"]
+    except ApiError as error:
+        if error.status not in (401, 404):
+            raise
+        where = ""
+    if not where:
+        raise CliError(
+            "this cluster has no provider to sign in by (shoald --oidc-issuer): ask for a context or a token"
+        )
+    challenge = urlsafe_b64encode(hashlib.sha256(verifier.encode()).digest()).decode().rstrip("=")
+    about = {"redirect_uri": listener.redirect_uri, "state": listener.state, "nonce": nonce}
+    return f"{where}&{urlencode({**about, 'code_challenge': challenge, 'code_challenge_method': 'S256'})}"
+
+
+def _save_context(name: str, endpoint: Endpoint, authority: str, key: str, answer: dict[str, Any]) -> None:
+    files = {"cert": answer["certificate"].encode(), "key": key.encode()}
+    if authority:
+        files["ca"] = read_text(authority).encode()
+    kept = {"Host": endpoint.url, "SkipTLSVerify": False, "TLS": contexts.save_tls_files(name, files)}
+    about = {"Description": f"Signed in as {answer['name']}"}
+    contexts.save({"Name": name, "Metadata": about, "Endpoints": {"docker": kept}})
+
+
+class _CallbackServer(HTTPServer):
+    """Receives the provider's redirect on loopback. Requests with the wrong `state` get a 404 and are otherwise ignored."""
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), _CallbackHandler)
+        self.state = secrets.token_urlsafe()
+        self.code = self.failure = ""
+
+    @property
+    def redirect_uri(self) -> str:
+        return f"http://127.0.0.1:{self.server_port}/"
+
+    def wait_for_code(self) -> str:
+        """Wait for the redirect and return the authorization code. Raises CliError."""
+        end = time.monotonic() + SIGN_IN_TIMEOUT
+        while not (self.code or self.failure):
+            self.timeout = end - time.monotonic()
+            if self.timeout <= 0:
+                raise CliError("nobody signed in within five minutes: try again")
+            self.handle_request()
+        if self.failure:
+            raise CliError(f"the provider refuses: {escape_controls(self.failure)}")
+        return self.code
+
+
+class _CallbackHandler(BaseHTTPRequestHandler):
+    server: _CallbackServer
+    timeout = 5.0  # seconds to wait on an idle connection
+
+    def do_GET(self) -> None:
+        given = {name: values[0] for name, values in parse_qs(urlsplit(self.path).query).items()}
+        if not hmac.compare_digest(given.get("state", "").encode(), self.server.state.encode()):
+            self.send_error(404)
+            return
+        self.server.code = given.get("code", "")
+        if not self.server.code:
+            self.server.failure = given.get("error_description") or given.get("error") or "it gives no reason"
+        text = (_SUCCESS_PAGE if self.server.code else _FAILURE_PAGE).encode()
+        self.send_response(200)
+        for name, value in (
+            ("Content-Type", "text/plain"),
+            ("Content-Length", str(len(text))),
+            ("Referrer-Policy", "no-referrer"),
+        ):
+            self.send_header(name, value)
+        self.end_headers()
+        self.wfile.write(text)
+
+    def log_message(self, *_: object) -> None:
+        """Suppress logging, because the URL contains the authorization code."""

@@ -1,0 +1,95 @@
+"""Prints individual objects as `inspect` does, and runs an action for each of several names."""
+
+from __future__ import annotations
+
+import sys
+
+from cli.api.errors import ApiError, CliError, ConnectError
+from cli.escape import escape_multiline, print_escaped
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+    from typing import Any
+
+
+def print_objects(
+    names: Iterable[str],
+    fetch: Callable[[str], Any],
+    form: str = "",
+    summary: Callable[[Any], Iterable[str]] | None = None,
+) -> None:
+    """Fetch and print each object, using `summary` if given. Failures are reported on stderr at the end, with exit code 1."""
+    if summary is not None:
+        for_each_name(names, lambda name: print_escaped(summary(fetch(name))), None)
+        return
+    found, errors = [], []
+    for name in names:
+        try:
+            found.append(fetch(name))
+        except ApiError as error:
+            errors.append(error.message)
+    _print_all(found, form)
+    _raise_errors(errors)
+
+
+def print_object(value: Any, form: str) -> None:
+    """Print an object using a template, or as single-line JSON if `form` is "json"."""
+    print(render_object(value, form))
+
+
+def render_object(value: Any, form: str) -> str:
+    if form == "json":
+        import json
+
+        return json.dumps(value, ensure_ascii=False)
+    from cli.show.templates import compile_template
+
+    return compile_template(form)(value)
+
+
+def _print_all(found: list[Any], form: str) -> None:
+    if not form:
+        import json
+
+        print(json.dumps(found, indent=4, ensure_ascii=False))
+    for value in found if form else ():
+        print_object(value, form)
+
+
+def for_each_name(names: Iterable[str], action: Callable[[str], Any], say: Callable[[str], str] | None = str) -> None:
+    """Run `action` for each name and print `say(name)` on success. Failures are reported at the end, with exit code 1."""
+    errors = []
+    for name in names:
+        try:
+            action(name)
+        except ConnectError:
+            raise
+        except CliError as error:
+            errors.append(error.message)
+            continue
+        if say is not None:
+            print(say(name))
+    _raise_errors(errors)
+
+
+def remove_each(names: Iterable[str], remove: Callable[[str], Any], force: bool) -> None:
+    """Remove each object and print its name. With `force`, a missing object causes only a message on stderr."""
+
+    def remove_one(name: str) -> None:
+        try:
+            remove(name)
+        except ApiError as error:
+            if not force or error.status != 404:
+                raise
+            print(escape_multiline(error.message), file=sys.stderr)
+        else:
+            print(name)
+
+    for_each_name(names, remove_one, None)
+
+
+def _raise_errors(errors: list[str]) -> None:
+    if errors:
+        sys.stdout.flush()
+        raise CliError("\n".join(errors))

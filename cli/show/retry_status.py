@@ -1,0 +1,15 @@
+"""Formats the status of operations that managers retry automatically, such as sending notifications."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from cli.escape import escape_controls
+from cli.show.units import format_timestamp_age
+
+
+def format_retry_status(tried: Mapping[str, str]) -> str:
+    """Return "ok", or the time of the first failure and the error."""
+    if not tried["Trouble"]:
+        return "ok"
+    return f"failing since {format_timestamp_age(tried['FailingSince'])}: {escape_controls(tried['Trouble'])}"

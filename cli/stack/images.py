@@ -1,0 +1,218 @@
+"""Builds the images of services with `build`, and pushes them to the cluster's registry so that every node can pull them."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any
+
+from cli.api.client import Client
+from cli.api.errors import ApiError, CliError, ConnectError
+from cli.api.urls import image_api_path as image_path
+from cli.build.request import stream_build
+from cli.compose.find import Project
+from cli.credentials import encode_auth_header
+from cli.service.pinning import resolve_image_digest
+from cli.show.build import BuildDisplay, StepProgress
+from cli.show.progress import format_progress_bar
+from cli.show.status_area import StatusLines
+from cli.stack.build_config import ServiceBuild, plan_builds
+from cli.stack.node import DeployNode
+from cli.stack.request import build_deployment, send_deployment, stack_path
+from cli.stack.shared_images import built_image_name, find_image_builders
+from common.compose.errors import ComposeError
+from common.notation.references import split_reference
+from common.text.image_reference import DEFAULT_DOMAIN, parse_reference
+
+EXIT_BUILD_FAILED = 17  # same code as Docker Compose
+
+
+def build_project_images(node: DeployNode, project: Project, lines: StatusLines) -> dict[str, tuple[str, str]]:
+    """Build and push the project's images, and return (image, digest) by service.
+
+    The digest is "" if the image stays on the only node. Raises CliError before building anything if the managers reject the
+    file.
+    """
+    if not (builds := plan_builds(project)):
+        return {}
+    address, client = _push_registry(node, builds), node.client
+    found: dict[str, tuple[str, str]] = {}
+    images = {name: str(service.get("image") or "") for name, service in project.compose["services"].items()}
+    unbuilt = {
+        name: (_target_image_name(project, name, address) if name in builds else images[name], "") for name in images
+    }
+    send_deployment(node, project, build_deployment(node, project, unbuilt), dry_run=True)
+    made: list[tuple[ServiceBuild, str]] = []
+    for name, build in builds.items():
+        image, build = _target_image_name(project, name, address), build.with_images(images)
+        images[name] = id = next((id for other, id in made if other == build), "")
+        if id:  # services may share one `build`
+            _tag_image(client, id, image)
+        else:
+            with _reporting_build_errors(project, name):
+                images[name] = id = _build_image(client, build, image, _OneLineBuildDisplay(lines, name))
+            made.append((build, id))
+        before = next(
+            (other for other in found if (_target_image_name(project, other, address), images[other]) == (image, id)),
+            "",
+        )
+        found[name] = found.get(before) or (
+            _push_image(client, image, name, lines) if address else _tag_with_image_id(client, image, id)
+        )
+        lines.set_status(name, f"{'pushed' if address else 'built'} {image}")
+    lines.finish()
+    return found
+
+
+def find_built_images(node: DeployNode, project: Project) -> dict[str, tuple[str, str]]:
+    """Return (image, digest) by service from earlier builds. Raises CliError if an image was never built."""
+    if not (builds := plan_builds(project)):
+        return {}
+    address = _push_registry(node, builds)
+    found = {}
+    for name in dict.fromkeys([*(project.only or builds), *find_image_builders(project).values()]):
+        if name in builds:
+            image = _target_image_name(project, name, address)
+            if (known := _find_built_image(node.client, image, in_registry=bool(address))) is None:
+                raise CliError(
+                    f"service {name} has no image: {image} was never built. Leave --no-build out", EXIT_BUILD_FAILED
+                )
+            found[name] = known
+    return found
+
+
+def _push_registry(node: DeployNode, builds: Collection[str]) -> str:
+    """Return the registry to push to, or "" to keep images local. Raises CliError if other nodes could not pull them."""
+    if not node.registry and not node.is_only_node:
+        raise CliError(
+            f"service {next(iter(builds))} is built here, and the cluster's other nodes cannot get its image: this node's registry "
+            "is off. Start the daemon with --registry localhost:5000",
+            EXIT_BUILD_FAILED,
+        )
+    return node.registry
+
+
+def _find_built_image(client: Client, image: str, *, in_registry: bool) -> tuple[str, str] | None:
+    if in_registry:
+        digest = resolve_image_digest(client, image).get("Digest")
+        return (image, digest) if digest else None
+    try:
+        return _tag_with_image_id(client, image, client.get(image_path(image, "json"))["Id"])
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        return None
+
+
+def deployed_images(node: DeployNode, project: Project) -> dict[str, tuple[str, str]]:
+    """Return (image, digest) as currently deployed for each service with `build`, or the name that its image would get."""
+    builds = plan_builds(project)
+    if not builds:
+        return {}
+    try:
+        last = node.client.get(stack_path(project.name))["Revisions"][-1]
+    except (ApiError, IndexError):
+        last = {}
+    known = (last.get("Project") or {}).get("services") or {}
+    pins = last.get("Images") or {}
+    return {
+        name: (
+            known.get(name, {}).get("image") or _target_image_name(project, name, node.registry),
+            pins.get(name, {}).get("Digest", ""),
+        )
+        for name in builds
+    }
+
+
+def _target_image_name(project: Project, service: str, registry: str) -> str:
+    """Return the name of a service's image, with any registry from the compose file replaced by the cluster's."""
+    found = parse_reference(built_image_name(project, service)).with_default_tag()
+    path = found.path.removeprefix("library/") if found.domain == DEFAULT_DOMAIN else found.path
+    return f"{registry}/{path}:{found.tag}" if registry else f"{path}:{found.tag}"
+
+
+@contextmanager
+def _reporting_build_errors(project: Project, service: str) -> Iterator[None]:
+    """Report errors in the block as build failures, with the location in the compose file."""
+    try:
+        yield
+    except ConnectError:
+        raise
+    except CliError as error:
+        from cli.build.directory import DockerfileNotFound
+
+        if error.exit_code == EXIT_BUILD_FAILED:
+            raise
+        reason = error.reason if isinstance(error, ApiError) else error.message
+        if isinstance(error, DockerfileNotFound):
+            reason = f"there is no {error.path}: name the Dockerfile by build.dockerfile"
+        raise CliError(
+            project.compose.format_error(ComposeError(f"services.{service}.build", reason)), EXIT_BUILD_FAILED
+        ) from None
+
+
+def _build_image(client: Client, build: ServiceBuild, image: str, board: BuildDisplay) -> str:
+    """Build one image and return its ID."""
+    id = ""
+    with stream_build(client, build.query | {"t": [image, *build.query["t"]]}, build.sources) as events:
+        for document in events:
+            if document.get("error"):
+                raise CliError(str(document["error"]), EXIT_BUILD_FAILED)
+            id = (document.get("aux") or {}).get("ID") or id
+            board.handle_event(document)
+    return id
+
+
+def _push_image(client: Client, image: str, service: str, lines: StatusLines) -> tuple[str, str]:
+    repository, tag = split_reference(image)
+    digest, parts = "", dict[str, Mapping[str, Any]]()
+    with client.stream("POST", image_path(repository, "push"), query={"tag": tag}, headers=_ANONYMOUS_AUTH) as response:
+        for message in response.iter_json():
+            if message.get("error"):
+                raise ApiError(500, f"pushing {image} failed: {message['error']}", EXIT_BUILD_FAILED)
+            digest = (message.get("aux") or {}).get("Digest") or digest
+            if detail := message.get("progressDetail"):
+                parts[str(message.get("id"))] = detail
+            done, total = (sum(part.get(key) or 0 for part in parts.values()) for key in ("current", "total"))
+            lines.set_status(
+                service, f"pushing {format_progress_bar(done, total)}" if total else "pushing", "yellow", passing=True
+            )
+    return image, digest
+
+
+_ANONYMOUS_AUTH = {"X-Registry-Auth": encode_auth_header({})}
+
+
+def _tag_image(client: Client, id: str, image: str) -> None:
+    repository, tag = split_reference(image)
+    client.post(image_path(id, "tag"), repo=repository, tag=tag)
+
+
+def _tag_with_image_id(client: Client, image: str, id: str) -> tuple[str, str]:
+    """Tag a local image with its ID prefix, so that a changed image gets a new name. Return (name, "")."""
+    repository, _ = split_reference(image)
+    tag = id.partition(":")[2][:12]
+    client.post(image_path(image, "tag"), repo=repository, tag=tag)
+    return f"{repository}:{tag}", ""
+
+
+class _OneLineBuildDisplay(BuildDisplay):
+    """Shows a build's current step on one status line. The output of a failed step is printed permanently."""
+
+    def __init__(self, lines: StatusLines, service: str) -> None:
+        super().__init__(sys.stderr)
+        self._lines, self._service = lines, service
+        lines.set_status(service, "building", "yellow")
+
+    def on_step_start(self, work: StepProgress) -> None:
+        self._lines.set_status(self._service, f"building {work.name}", "yellow", passing=True)
+
+    def on_step_end(self, work: StepProgress, failure: str) -> None:
+        if failure:
+            self._lines.print_above("\n".join(["------", f" > {work.name}:", *work.lines, "------"]))
+
+    def on_message(self, text: str) -> None: ...
+
+    def print_line(self, line: str) -> None:
+        self._lines.print_above(line)

@@ -1,0 +1,1 @@
+"""Concurrency helpers for asyncio: backoff, supervision, timeouts, request coalescing and daemon threads."""

@@ -1,0 +1,85 @@
+"""Parses the `filters` query parameter of list endpoints, a JSON map from name to values.
+
+Docker sends both {"label": ["a", "b"]} and the legacy {"label": {"a": true}}. Null means no filter. Unknown filters are rejected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+import msgspec
+
+from common.errors import InvalidArgument
+from common.text.regexes import RegexSet
+
+_BOOLEANS = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
+
+
+class Filters:
+    """Holds parsed filters. `values(name)` is empty for a filter that was not given."""
+
+    def __init__(self, values: Mapping[str, Collection[str]] | None = None) -> None:
+        self._values = {name: tuple(given) for name, given in (values or {}).items()}
+        self._expressions: dict[str, RegexSet] = {}
+
+    @classmethod
+    def parse(cls, text: str | None, known: Collection[str]) -> Filters:
+        """Parse the query parameter. Raises InvalidArgument for invalid JSON or a filter that is not in `known`."""
+        if not text:
+            return cls()
+        try:
+            raw = msgspec.json.decode(text, type=dict[str, list[str] | dict[str, bool] | None] | None) or {}
+        except msgspec.MsgspecError as error:
+            raise InvalidArgument(f"invalid filters {text!r}: {error}") from None
+        for name in raw:
+            if name not in known:
+                raise InvalidArgument(f"invalid filter {name!r}: known are {', '.join(sorted(known))}")
+        return cls(
+            {n: [key for key, on in v.items() if on] if isinstance(v, dict) else v or () for n, v in raw.items()}
+        )
+
+    def __contains__(self, name: str) -> bool:
+        return bool(self._values.get(name))
+
+    def values(self, name: str) -> tuple[str, ...]:
+        return self._values.get(name, ())
+
+    def flag(self, name: str, default: bool | None = None) -> bool | None:
+        """Return the value of a boolean filter such as `dangling`, or `default` if it is absent."""
+        given = self.values(name)
+        if not given:
+            return default
+        meant = {_BOOLEANS.get(text.lower()) for text in given}
+        if len(meant) != 1 or None in meant:
+            raise InvalidArgument(f"invalid filter '{name}={','.join(given)}': use true or false")
+        return meant.pop()
+
+    def matches_exact(self, name: str, value: str) -> bool:
+        """Return whether the filter is absent or one of its values equals `value`."""
+        given = self.values(name)
+        return not given or value in given
+
+    def matches_prefix(self, name: str, value: str) -> bool:
+        """Return whether the filter is absent or one of its values is a prefix of `value`."""
+        given = self.values(name)
+        return not given or any(value.startswith(text) for text in given)
+
+    def matches_regex(self, name: str, *candidates: str) -> bool:
+        """Return whether the filter is absent or one of its values, as a regular expression, is found in a candidate."""
+        given = self.values(name)
+        if not given or any(text in given for text in candidates):
+            return True
+        if name not in self._expressions:
+            self._expressions[name] = RegexSet(given)
+        return any(map(self._expressions[name].matches, candidates))
+
+    def matches_labels(self, labels: Mapping[str, str], name: str = "label") -> bool:
+        """Return whether `labels` has every `key` or `key=value` of the filter, and none of the negated filter `label!`."""
+        return all(has_label(labels, text) for text in self.values(name)) and not any(
+            has_label(labels, text) for text in self.values(name + "!")
+        )
+
+
+def has_label(labels: Mapping[str, str], wanted: str) -> bool:
+    key, equals, value = wanted.partition("=")
+    return key in labels and (not equals or labels[key] == value)

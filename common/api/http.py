@@ -1,0 +1,349 @@
+"""Provides request parsing, responses, error handling and streaming for the Engine API server and the manager's server.
+
+Handlers raise the errors in common/errors.py. Clients only ever receive errors in Docker's {"message": …} format.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import socket
+from collections import Counter
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import aclosing, asynccontextmanager, suppress
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+import structlog
+from aiohttp import StreamReader, web
+
+from common.api.parse import parse_json
+from common.errors import InvalidArgument, NoSpace, ShoalError, TooLarge, Unavailable
+from common.limits import INT64, MAX_JSON_BODY, range_violation
+from common.masking import mask_credentials
+
+T = TypeVar("T")
+Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+BACKLOG = 4096  # all nodes of a large cluster may connect simultaneously
+MAX_LARGE_BODY = 2 << 30  # bytes; must fit the whole cluster state
+_HEADER_LIMITS: Mapping[str, Any] = dict.fromkeys(("max_line_size", "max_field_size"), 1 << 20)
+"""A server's limits in bytes: an address may hold filters, labels and a build's arguments, a header many registries' accounts."""
+_ACCEPT_ITERATIONS = 4  # event loop iterations until an accepted connection has a handler
+_DISCONNECT_POLL_INTERVAL = 1.0  # seconds
+_MAX_NAMES, _MAX_NAME_LENGTH = 20, 200  # unknown fields reported, and characters of each
+_MAX_LOGGED_ERROR = 1000  # characters; an error may quote client input
+_UNKNOWN_FIELDS: web.RequestKey[list[str]] = web.RequestKey("ignored", list)
+_STARTED_RESPONSE: web.RequestKey[web.StreamResponse] = web.RequestKey("begun", web.StreamResponse)
+
+ERROR_COUNTS: web.AppKey[Counter[int]] = web.AppKey("refused", Counter)  # error responses by status
+_STATUS_CLIENT_CLOSED = 499  # the client disconnected before the response
+_STREAMS: web.AppKey[set[asyncio.Timeout]] = web.AppKey("streams", set)
+
+log = structlog.get_logger()
+_encode = msgspec.json.Encoder(order="sorted").encode
+
+
+def listen_tcp(host: str, port: int) -> socket.socket:
+    """Open a listening TCP socket. `::` also accepts IPv4. Raises OSError."""
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    both = host == "::" and socket.has_dualstack_ipv6()
+    return socket.create_server((host, port), family=family, backlog=BACKLOG, dualstack_ipv6=both)
+
+
+async def listen_unix(runner: web.BaseRunner, path: Path) -> None:
+    """Serve `runner` on a UNIX socket that only the current user can access. Raises OSError."""
+    mask = os.umask(0o177)
+    try:
+        await web.UnixSite(runner, str(path), backlog=BACKLOG).start()
+    finally:
+        os.umask(mask)
+
+
+def create_runner(app: web.Application, kind: type[web.AppRunner] = web.AppRunner, **options: Any) -> web.AppRunner:
+    """Create the runner for an application. `options` override the default aiohttp server options."""
+    return kind(app, **{"access_log": None, "shutdown_timeout": 1.0, **_HEADER_LIMITS, **options})
+
+
+async def shutdown_server(runner: web.BaseRunner) -> None:
+    """Shut down a server without leaking connections that were just accepted.
+
+    In Python 3.11, asyncio loses track of a connection accepted during shutdown, and the client hangs until it is garbage
+    collected.
+    """
+    loop = asyncio.get_running_loop()
+    for server in (site._server for site in runner.sites):
+        for listening in server.sockets if isinstance(server, asyncio.Server) else ():
+            loop.remove_reader(listening.fileno())
+    for _ in range(_ACCEPT_ITERATIONS):
+        await asyncio.sleep(0)
+    await runner.cleanup()
+
+
+def json_response(value: Any, status: int = 200) -> web.Response:
+    """Build a JSON response. Structs are encoded with Docker's field names."""
+    return web.Response(body=_encode(value), status=status, content_type="application/json")
+
+
+def empty_response(status: int = 204) -> web.Response:
+    return web.Response(status=status)
+
+
+async def read_json(request: web.Request, kind: type[T]) -> T:
+    """Parse the JSON body as `kind`, treating an empty body as {}. Raises InvalidArgument or TooLarge.
+
+    Unknown fields are recorded for `unknown_field_warnings`.
+    """
+    if (request.content_length or 0) > MAX_JSON_BODY:
+        raise TooLarge(f"the request's body is larger than {MAX_JSON_BODY} bytes")
+    data = await request.read()
+    if data and request.content_type not in ("application/json", "application/octet-stream"):
+        raise InvalidArgument(f"unsupported Content-Type header ({request.content_type}): must be 'application/json'")
+    unknown: list[str] = []
+    parsed = parse_json(data or b"{}", kind, unknown)
+    if unknown:
+        record_unknown_fields(request, unknown)
+    return parsed
+
+
+def record_unknown_fields(request: web.Request, names: Sequence[str]) -> None:
+    """Record and log the request's unknown fields."""
+    request[_UNKNOWN_FIELDS] = _truncate_names(names)
+    log.warning("unknown fields ignored", method=request.method, path=request.path, fields=request[_UNKNOWN_FIELDS])
+
+
+def unknown_field_warnings(request: web.Request) -> list[str]:
+    """Return a warning for each unknown field in the request body, to include in the response."""
+    return [f"unknown field {name!r} in the request's body: it is ignored" for name in request.get(_UNKNOWN_FIELDS, ())]
+
+
+def _truncate_names(names: Sequence[str]) -> list[str]:
+    """Limit the number and length of client-supplied names."""
+    return [name if len(name) <= _MAX_NAME_LENGTH else name[:_MAX_NAME_LENGTH] + "…" for name in names[:_MAX_NAMES]]
+
+
+async def read_large_body(request: web.Request, limit: int = MAX_LARGE_BODY) -> bytes:
+    """Read a body that may exceed the JSON limit. Raises TooLarge."""
+    return await read_bounded(request.content, limit, "the request's body")
+
+
+async def read_bounded(stream: StreamReader, limit: int, what: str) -> bytes:
+    """Read a whole stream. Raises TooLarge, naming `what`, as soon as it exceeds `limit` bytes."""
+    data = bytearray()
+    async for piece in stream.iter_any():
+        data += piece
+        if len(data) > limit:
+            raise TooLarge(f"{what} is larger than {limit} bytes")
+    return bytes(data)
+
+
+async def read_prefix(stream: StreamReader, size: int) -> bytes:
+    """Read the first `size` bytes of a stream, or all of it if it is shorter. `stream.read(size)` may return fewer."""
+    try:
+        return await stream.readexactly(size)
+    except asyncio.IncompleteReadError as error:
+        return error.partial
+
+
+def query_bool(request: web.Request, name: str, default: bool = False) -> bool:
+    """Parse a boolean query parameter as Docker does: "", 0, no, false and none are False, and any other value is True."""
+    text = request.query.get(name)
+    return default if text is None else text.strip().lower() not in ("", "0", "no", "false", "none")
+
+
+def query_int(request: web.Request, name: str, default: int | None = None) -> int | None:
+    """Parse an integer query parameter. Raises InvalidArgument."""
+    text = request.query.get(name, "")
+    if not text:
+        return default
+    try:
+        found = int(text)
+    except ValueError:
+        raise InvalidArgument(f"invalid value {text!r} of parameter {name!r}: a whole number is needed") from None
+    if wrong := range_violation(found, INT64):
+        raise InvalidArgument(f"parameter {name!r}: {wrong}")
+    return found
+
+
+def required_query_int(request: web.Request, name: str) -> int:
+    """Parse a required integer query parameter. Raises InvalidArgument."""
+    value = query_int(request, name)
+    if value is None:
+        raise InvalidArgument(f"parameter {name!r} is missing: a whole number is needed")
+    return value
+
+
+async def stream_response(
+    request: web.Request,
+    chunks: AsyncGenerator[bytes, None],
+    content_type: str = "application/json",
+    *,
+    status: int = 200,
+    headers: Mapping[str, str] | None = None,
+    whole: bool = False,
+) -> web.StreamResponse:
+    """Send a chunked response, flushing each chunk. If the client disconnects, close `chunks` and return normally.
+
+    On server shutdown the response ends cleanly. With `whole` it is aborted instead, so that clients cannot mistake it for
+    complete.
+    """
+    response = create_stream_response(request, status=status, headers={"Content-Type": content_type, **(headers or {})})
+    await response.prepare(request)
+    try:
+        with suppress(_ServerStopping):
+            async with while_connected(request), aclosing(chunks):
+                async for chunk in chunks:
+                    await response.write(chunk)
+                whole = False
+        if whole and request.transport is not None:
+            request.transport.abort()
+        await response.write_eof()
+    except ConnectionResetError:
+        pass
+    return response
+
+
+def create_stream_response(request: web.Request, **options: Any) -> web.StreamResponse:
+    """Create a StreamResponse with `options`, or a WebSocket that sends each write as a message if the client requests one.
+
+    Browsers allow only six HTTP connections per host, but hundreds of WebSockets.
+    """
+    if request.method == "GET" and request.headers.get("Upgrade", "").lower() == "websocket":
+        return _WebSocketStream(compress=request.secure)
+    return web.StreamResponse(**options)
+
+
+class _WebSocketStream(web.WebSocketResponse):
+    async def write(self, data: Any) -> None:
+        await self.send_bytes(data)
+
+
+class _ServerStopping(Unavailable):
+    """Signals server shutdown. It becomes an error response, or ends the stream if the response has started."""
+
+
+@asynccontextmanager
+async def while_connected(request: web.Request) -> AsyncIterator[None]:
+    """Interrupt the block with ConnectionResetError when the client disconnects, even if nothing is being written.
+
+    On server shutdown, the block is interrupted with an exception that `stream_response` handles.
+    """
+    loop = asyncio.get_running_loop()
+    limit = asyncio.timeout(None)
+    open_streams = request.app[_STREAMS]
+    timer: asyncio.TimerHandle | None = None
+
+    def poll_connection() -> None:
+        nonlocal timer
+        if _is_disconnected(request):
+            _interrupt_stream(limit)
+        else:
+            timer = loop.call_later(_DISCONNECT_POLL_INTERVAL, poll_connection)
+
+    timer = loop.call_later(_DISCONNECT_POLL_INTERVAL, poll_connection)
+    open_streams.add(limit)
+    try:
+        async with limit:
+            yield
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        if limit not in open_streams:
+            raise _ServerStopping("this daemon stops: try again once it is back") from None
+        raise ConnectionResetError("the client went away") from None
+    finally:
+        open_streams.discard(limit)
+        timer.cancel()
+
+
+@web.middleware
+async def error_middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Convert exceptions from handlers to error responses."""
+    try:
+        return await handler(request)
+    except ShoalError as error:
+        return _error_response(request, error.message, error.status)
+    except web.HTTPException as error:
+        return _error_response(request, _http_error_message(request, error), error.status)
+    except web.RequestPayloadError:
+        sentence = "the request's body is not what its headers say: check Content-Length, Transfer-Encoding and Content-Encoding"
+        return _error_response(request, sentence, InvalidArgument.status)
+    except Exception as error:
+        if isinstance(error, ConnectionError) and _is_disconnected(request):
+            begun: web.StreamResponse | None = request.get(_STARTED_RESPONSE)
+            if begun is None or isinstance(begun, web.WebSocketResponse):  # the handshake may have failed
+                return web.Response(status=_STATUS_CLIENT_CLOSED)
+            return begun
+        if isinstance(error, OSError) and error.errno == errno.ENOSPC:
+            return _error_response(
+                request, f"no space left on device: {error.filename or 'the data folder'}", NoSpace.status
+            )
+        log.exception("request failed", path=request.path)
+        return _error_response(request, mask_credentials(f"internal error: {type(error).__name__}: {error}"), 500)
+
+
+def create_application() -> web.Application:
+    """Create an application without routes that has this module's error handling and stream shutdown."""
+    app = web.Application(middlewares=[error_middleware], client_max_size=MAX_JSON_BODY)
+    app[_STREAMS] = set()
+    app[ERROR_COUNTS] = Counter()
+    app.on_response_prepare.append(_record_response_start)
+    app.on_response_prepare.append(_count_error)
+    app.on_shutdown.append(_interrupt_streams)
+    return app
+
+
+def has_response_started(request: web.Request) -> bool:
+    """Return whether the response headers have been sent. After that, `error_middleware` can only abort the connection."""
+    return _STARTED_RESPONSE in request
+
+
+async def _record_response_start(request: web.Request, response: web.StreamResponse) -> None:
+    request[_STARTED_RESPONSE] = response
+
+
+async def _count_error(request: web.Request, response: web.StreamResponse) -> None:
+    if response.status >= 400 and response.status != _STATUS_CLIENT_CLOSED:
+        request.app[ERROR_COUNTS][response.status] += 1
+
+
+async def _interrupt_streams(app: web.Application) -> None:
+    while app[_STREAMS]:
+        _interrupt_stream(app[_STREAMS].pop())
+
+
+def _interrupt_stream(stream: asyncio.Timeout) -> None:
+    """Interrupt a stream at most once, since its client may disconnect just as the daemon stops."""
+    if not stream.expired():
+        stream.reschedule(asyncio.get_running_loop().time())
+
+
+def _is_disconnected(request: web.Request) -> bool:
+    return request.transport is None or request.transport.is_closing()
+
+
+def _error_response(request: web.Request, message: str, status: int) -> web.StreamResponse:
+    begun: web.StreamResponse | None = request.get(_STARTED_RESPONSE)
+    if begun is None:
+        if status < 500:
+            log.info(
+                "request refused",
+                method=request.method,
+                path=request.path,
+                status=status,
+                error=message[:_MAX_LOGGED_ERROR],
+            )
+        return json_response({"message": message}, status)
+    log.warning("answer cut short", path=request.path, error=message)
+    if request.transport is not None:
+        request.transport.abort()  # headers are sent; the client must not treat the partial response as complete
+    return begun
+
+
+def _http_error_message(request: web.Request, error: web.HTTPException) -> str:
+    if error.status == 404:
+        return "page not found"
+    if error.status == 413:
+        return f"the request's body is larger than {MAX_JSON_BODY} bytes"
+    return f"{request.method} {request.path}: {error.reason}"

@@ -1,0 +1,91 @@
+"""Limits connections from clients without a certificate, so that they cannot exhaust the server.
+
+Any client that reaches the port can open one. It is aborted if no request arrives in time, and closed after the first response.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from socket import socket
+from weakref import WeakSet
+
+from aiohttp import web
+
+from common.api import http
+from common.errors import InvalidArgument, TooLarge
+from common.identity.tls import peer_from_request
+
+UNAUTHENTICATED_TIMEOUT = 10.0  # seconds
+MAX_UNAUTHENTICATED_BODY = 1 << 16  # bytes
+
+_active_transports: WeakSet[asyncio.Transport] = WeakSet()  # connections that have sent a request
+
+
+@asynccontextmanager
+async def serve_tls(runner: web.AppRunner, at: socket, tls: ssl.SSLContext) -> AsyncIterator[None]:
+    """Serve `runner` over TLS during the block. Its application must use the `close_after_response` or `keep_open` middleware."""
+    server = runner.server
+    assert server is not None
+
+    def create_handler() -> web.RequestHandler:
+        made = server()
+        loop.call_later(UNAUTHENTICATED_TIMEOUT, _abort_if_idle, made, loop.time() + 2 * handshake)
+        return made
+
+    loop, handshake = asyncio.get_running_loop(), UNAUTHENTICATED_TIMEOUT
+    listener = await loop.create_server(
+        create_handler, sock=at, ssl=tls, backlog=http.BACKLOG, ssl_handshake_timeout=handshake
+    )
+    try:
+        yield
+    finally:
+        listener.close()
+
+
+@web.middleware
+async def close_after_response(request: web.Request, handler: http.Handler) -> web.StreamResponse:
+    """Close the connection after the response if the client has no certificate. Install it first, so that it covers error responses."""
+    if request.transport is None or peer_from_request(request) is not None:
+        return await handler(request)
+    _active_transports.add(request.transport)
+    answer = await handler(request)
+    answer.force_close()
+    return answer
+
+
+@web.middleware
+async def keep_open(request: web.Request, handler: http.Handler) -> web.StreamResponse:
+    """Exempt the connection from the timeout. Install it right after a middleware that authenticates clients without a certificate."""
+    if request.transport is not None:
+        _active_transports.add(request.transport)
+    return await handler(request)
+
+
+def check_body_size(request: web.Request) -> None:
+    """Raise TooLarge if the body is too large or its length is unknown."""
+    if request.body_exists and (request.content_length is None or request.content_length > MAX_UNAUTHENTICATED_BODY):
+        raise TooLarge(f"a body of at most {MAX_UNAUTHENTICATED_BODY} bytes, with its length, is needed here")
+
+
+async def read_with_timeout(request: web.Request) -> None:
+    """Read the body of an unauthenticated request. Raises InvalidArgument on timeout."""
+    try:
+        async with asyncio.timeout(UNAUTHENTICATED_TIMEOUT):
+            await request.read()
+    except TimeoutError:
+        raise InvalidArgument(f"the request's body did not come within {UNAUTHENTICATED_TIMEOUT:.0f} seconds") from None
+
+
+def _abort_if_idle(connection: web.RequestHandler, last: float) -> None:
+    """Abort an idle unauthenticated connection. Until the handshake deadline `last`, it may not have a transport yet."""
+    transport, loop = connection.transport, asyncio.get_running_loop()
+    if transport is None and loop.time() < last:
+        loop.call_later(UNAUTHENTICATED_TIMEOUT, _abort_if_idle, connection, last)
+    if transport is None or transport.is_closing() or transport in _active_transports:
+        return
+    session = transport.get_extra_info("ssl_object")
+    if session is None or not session.getpeercert():
+        transport.abort()

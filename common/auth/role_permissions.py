@@ -1,0 +1,72 @@
+"""Defines each role's access to each kind of object. docs/reference/roles.md shows this table, and tests verify it.
+
+Admins can change everything. The columns are the deploy role for its own stacks, the deploy role for other stacks, the view role
+and the metrics role. They are followed by the path prefixes for that kind (/v2 is the cluster's registry). The access levels are:
+
+    change  read, create, update and remove
+    use     read as part of services, and reference in them
+    see     read, with potentially secret values redacted
+    shared  read and use if an admin has shared it with all stacks, otherwise no access
+    -       no access; the API responds as if the object did not exist
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+CHANGE, USE, SEE, SHARED, NO_ACCESS = ACCESS_LEVELS = ("change", "use", "see", "shared", "-")
+_TABLE = """
+services                      change  -       see  -    /services /shoal/v1/cluster/services /shoal/v1/cluster/usage
+tasks                         see     -       see  -    /tasks
+containers of tasks           change  -       see  -    /containers /shoal/v1/containers
+commands in containers        change  -       -    -    /exec /dashboard/exec
+networks                      change  shared  see  -    /networks
+secrets                       change  shared  see  -    /secrets
+configs                       change  shared  see  -    /configs
+volumes                       use     -       see  -    /volumes
+backups of volumes            -       -       -    -    /shoal/v1/volumes
+where volumes are             see     -       see  -    /shoal/v1/cluster/volumes
+stacks and their revisions    change  -       see  -    /shoal/v1/cluster/stacks /dashboard/project
+changes of the cluster        see     -       see  -    /shoal/v1/cluster/watch
+repositories of the registry  change  -       see  -    /v2 /distribution /shoal/v1/registry
+web addresses, certificates   see     -       see  -    /shoal/v1/cluster/web /shoal/v1/web
+nodes                         see     see     see  -    /nodes /info
+who asks, and versions        see     see     see  see  /_ping /version /auth /dashboard/session
+metrics                       -       -       see  see  /metrics
+events and state of a node    -       -       see  -    /events /system /shoal/v1/checkup /shoal/v1/cluster/nodes
+images on nodes, and builds   -       -       see  -    /images /commit /build /grpc /session /shoal/v1/build /shoal/v1/repository
+plugins                       -       -       see  -    /plugins
+the swarm                     -       -       -    -    /swarm
+its audit and its backup      -       -       -    -    /shoal/v1/cluster/audit /shoal/v1/cluster/backup
+its state                     -       -       -    -    /shoal/v1/cluster/migrate /shoal/v1/cluster/restore /shoal/v1/cluster/store
+its way to older versions     -       -       -    -    /shoal/v1/cluster/forget
+a node's own affairs          -       -       -    -    /shoal/v1/address /shoal/v1/doctor /shoal/v1/usage
+users                         -       -       -    -    /shoal/v1/cluster/users
+balance of nodes              -       -       -    -    /shoal/v1/cluster/balance
+accounts for registries       -       -       -    -    /shoal/v1/cluster/accounts
+receivers of messages         -       -       -    -    /shoal/v1/cluster/receivers
+"""
+
+
+class KindPermissions(NamedTuple):
+    name: str
+    own: str
+    others: str
+    view: str
+    metrics: str
+    paths: tuple[str, ...]
+
+
+def _parse_row(line: str) -> KindPermissions:
+    words, _, paths = line.partition(" /")
+    *name, own, others, view, metrics = words.split()
+    return KindPermissions(" ".join(name), own, others, view, metrics, tuple(f"/{paths}".split()))
+
+
+KIND_PERMISSIONS = tuple(_parse_row(line) for line in _TABLE.splitlines() if line)
+
+
+def permissions_for_path(path: str) -> KindPermissions | None:
+    """Return the permissions for a path in common/auth/route_policy.py, or None if the table does not cover it."""
+    found = [(len(way), kind) for kind in KIND_PERMISSIONS for way in kind.paths if f"{path}/".startswith(f"{way}/")]
+    return max(found, default=(0, None), key=lambda one: one[0])[1]

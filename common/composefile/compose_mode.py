@@ -1,0 +1,106 @@
+"""Applies the service semantics of `docker compose` that differ from `docker stack deploy`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from common.compose.dependency_graph import parse_depends_on
+from common.compose.errors import ComposeError
+from common.compose.keys import check_map
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.values import as_bool, as_labels, as_str, as_str_list
+from common.composefile.load import Compose
+from common.composefile.merge import deduplicate_entries
+from common.text.suggest import did_you_mean
+
+Entry = dict[str, Any]
+# container policy → task condition
+_RESTART_CONDITIONS = {
+    "always": "any",
+    "unless-stopped": "any",
+    "no": "none",
+    "false": "none",
+}
+_LINK_DEPENDENCY = {"condition": "service_started", "restart": True}
+
+
+def apply_compose_mode(service: Entry, compose: Compose, where: str) -> Entry:
+    """Return `service` as Docker Compose interprets it. Raises ComposeError."""
+    if "." in (name := where.partition(".")[2]):
+        raise ComposeError(
+            where,
+            f"a service of a cluster has no dot in its name: call it {name.replace('.', '-')}, and give it the alias {name} in networks",
+        )
+    mode = as_str(service.get("network_mode"), f"{where}.network_mode")
+    if mode.startswith(("service:", "container:")):
+        raise ComposeError(
+            f"{where}.network_mode",
+            f"{mode} cannot be kept: the other container may be on another node. Leave it out, and the service reaches others by itself, "
+            "not through that container",
+        )
+    found = {**deduplicate_entries(service, where), "deploy": _deploy_with_restart_policy(service, f"{where}.deploy")}
+    for section in ("secrets", "configs"):
+        if isinstance(given := found.get(section), list):
+            found[section] = [_preserve_executable(entry, section, compose, f"{where}.{section}") for entry in given]
+    if service.get("links"):
+        found["depends_on"] = _dependencies_with_links(service, compose, where)
+    if service.get("entrypoint") in ("", []) and service.get("command"):
+        found["entrypoint"] = [""]  # clears the image's entrypoint; an empty list would keep it
+    return found
+
+
+def _preserve_executable(entry: Any, section: str, compose: Compose, where: str) -> Any:
+    """Make a secret or config executable in the container if its source file is, unless the service sets a mode."""
+    given = entry if isinstance(entry, dict) else {"source": entry}
+    known = compose[section].get(as_str(given.get("source"), where))
+    path = known.get("file") if isinstance(known, dict) else None
+    if given.get("mode") is not None or not isinstance(path, str):
+        return entry
+    with suppress(OSError):  # reported later, when the file is read
+        if os.stat(compose.resolve_path(path)).st_mode & 0o111:
+            return {**given, "mode": 0o555}
+    return entry
+
+
+def with_compose_label(service: Entry, where: str) -> Entry:
+    """Return the service's `deploy` section with the compose mode label added."""
+    deploy = check_map(service.get("deploy"), where)
+    return {**deploy, "labels": {**as_labels(deploy.get("labels"), f"{where}.labels"), COMPOSE_MODE_LABEL: "true"}}
+
+
+def check_dependencies(service: Entry, services: Mapping[str, Entry], where: str) -> None:
+    """Raise ComposeError if the service requires or links to a service that is not defined."""
+    links = [link.partition(":")[0] for link in as_str_list(service.get("links"), f"{where}.links")]
+    awaited = parse_depends_on(service.get("depends_on"), f"{where}.depends_on")
+    required = [name for name, given in awaited.items() if _is_required(given, f"{where}.depends_on.{name}")]
+    for key, names in (("depends_on", required), ("links", links)):
+        for name in names:
+            if name not in services:
+                message = f"service {name!r} is not in this file{did_you_mean(name, services)}"
+                raise ComposeError(f"{where}.{key}", message, at=f"{where}.{key}.{name}")
+
+
+def _is_required(options: Any, where: str) -> bool:
+    return as_bool(check_map(options, where).get("required", True), f"{where}.required")
+
+
+def _dependencies_with_links(service: Entry, compose: Compose, where: str) -> Entry:
+    """Return `depends_on` plus the dependencies that `links` implies."""
+    links = (link.partition(":")[0] for link in as_str_list(service["links"], f"{where}.links"))
+    own = parse_depends_on(service.get("depends_on"), f"{where}.depends_on")
+    return {**{name: _LINK_DEPENDENCY for name in links if name in compose["services"]}, **own}
+
+
+def _deploy_with_restart_policy(service: Entry, where: str) -> Entry:
+    """Return `deploy` with an explicit restart policy. Docker Compose does not restart containers by default."""
+    deploy = with_compose_label(service, where)
+    policy, short = deploy.get("restart_policy"), service.get("restart")
+    if isinstance(policy, dict):
+        known = _RESTART_CONDITIONS.get(as_str(policy.get("condition"), f"{where}.restart_policy.condition"))
+        return {**deploy, "restart_policy": {**policy, "condition": known}} if known else deploy
+    if policy is None and short in (None, "", "no", False) and not str(deploy.get("mode")).endswith("-job"):
+        return {**deploy, "restart_policy": {"condition": "none"}}
+    return deploy

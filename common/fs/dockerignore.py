@@ -1,0 +1,143 @@
+"""Matches paths against .dockerignore patterns with Docker's semantics. It performs no I/O.
+
+The last pattern that matches a path or one of its parent directories wins. A leading "!" includes the path again.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Callable, Collection, Iterable, Sequence
+
+from common.errors import InvalidArgument
+from common.fs.textfiles import decode_text
+
+_MAX_REGEX_MEMORY = 64 << 20  # enough for thousands of patterns
+
+
+def decode_dockerignore(data: bytes) -> str:
+    """Decode the file. Invalid UTF-8 is harmless in comments, and parse_dockerignore() rejects it elsewhere. Raises InvalidArgument."""
+    try:
+        return decode_text(data, "surrogateescape")
+    except ValueError as error:
+        raise InvalidArgument(f"the .dockerignore cannot be read: {error}") from None
+
+
+def parse_dockerignore(text: str) -> tuple[str, ...]:
+    """Return the patterns without comments, blank lines and leading slashes. Raises InvalidArgument for invalid UTF-8 or a lone `!`."""
+    found = [_clean(line) for line in text.split("\n") if not line.startswith("#")]
+    for pattern in found:
+        if not pattern.isascii() and not _is_valid_utf8(pattern):
+            raise InvalidArgument(
+                f"the .dockerignore is not saved as UTF-8 but as another encoding, as Windows-1252 (cp1252): {pattern!a} fits no name. "
+                "Save it as UTF-8, or write ? for the letter"
+            )
+    return tuple(pattern for pattern in found if pattern)
+
+
+def _is_valid_utf8(pattern: str) -> bool:
+    try:
+        pattern.encode()
+    except UnicodeEncodeError:
+        return False
+    return True
+
+
+def _clean(line: str) -> str:
+    pattern = line.strip()
+    inverted = pattern.startswith("!")
+    pattern = pattern.removeprefix("!").strip()
+    if not pattern and inverted:
+        raise InvalidArgument("the .dockerignore has a line with nothing behind its '!'")
+    if not pattern:
+        return ""
+    pattern = posixpath.normpath(pattern)
+    pattern = pattern.lstrip("/") or "/"
+    return f"!{pattern}" if inverted else pattern
+
+
+class IgnoreMatcher:
+    """Decides which paths are excluded. Raises InvalidArgument for an invalid pattern."""
+
+    def __init__(self, patterns: Iterable[str]) -> None:
+        self._rules = tuple(patterns)
+        self._matching_rules = compile_patterns([rule.removeprefix("!") for rule in self._rules])
+        self._last_directory = ("", -1)  # cached, since paths mostly arrive grouped by directory
+        self.has_negations = any(rule.startswith("!") for rule in self._rules)
+
+    def excludes(self, path: str) -> bool:
+        """Return whether a slash-separated path relative to the context is excluded."""
+        last = self._last_matching_rule(path)
+        return last >= 0 and not self._rules[last].startswith("!")
+
+    def _last_matching_rule(self, path: str) -> int:
+        """Return the index of the last rule that matches the path or a parent directory, or -1."""
+        folder = path.rpartition("/")[0]
+        if folder and folder != self._last_directory[0]:
+            self._last_directory = (folder, self._last_matching_rule(folder))
+        return max([self._last_directory[1] if folder else -1, *self._matching_rules(path)])
+
+    def may_include_below(self, folder: str) -> bool:
+        """Return whether a "!" rule could match inside an excluded directory. If not, the directory can be skipped."""
+        return any(_may_match_below(rule[1:], folder) for rule in self._rules if rule.startswith("!"))
+
+
+def _may_match_below(pattern: str, folder: str) -> bool:
+    for own, part in zip(pattern.split("/"), folder.split("/"), strict=False):
+        if own != part:
+            return bool(set("*?[\\") & set(own))
+    return True
+
+
+def compile_patterns(patterns: Collection[str]) -> Callable[[str], Sequence[int]]:
+    """Return a function that gives the indexes of the patterns matching a whole path. Raises InvalidArgument for an invalid pattern."""
+    if not patterns:
+        return lambda _: ()
+    import re2  # imported lazily: most processes never need it
+
+    options = re2.Options()
+    options.max_mem, options.log_errors = _MAX_REGEX_MEMORY, False
+    together = re2.Set.FullMatchSet(options)
+    for pattern in patterns:
+        try:
+            together.Add(f"(?s){_glob_to_regex(pattern)}")
+        except re2.error:
+            raise InvalidArgument(f"invalid pattern {pattern!r}") from None
+    try:
+        together.Compile()
+    except re2.error:
+        raise InvalidArgument("the patterns for files are too large together: use fewer or shorter ones") from None
+    return lambda path: together.Match(path.encode(errors="surrogatepass")) or ()
+
+
+def _glob_to_regex(pattern: str) -> str:
+    """Convert a Go filepath.Match pattern, plus `**` for any number of directories, to a regex. Raises InvalidArgument."""
+    found, position = "", 0
+    while position < len(pattern):
+        char = pattern[position]
+        position += 1
+        if char == "*" and pattern[position : position + 1] == "*":
+            position += 1
+            if pattern[position : position + 1] == "/":
+                position += 1
+            found += ".*" if position >= len(pattern) else "(?:.*/)?"
+        elif char == "*":
+            found += "[^/]*"
+        elif char == "?":
+            found += "[^/]"
+        elif char == "[":
+            if (end := pattern.find("]", position + 1)) < 0:
+                raise InvalidArgument(f"invalid pattern {pattern!r}: its [ is never closed")
+            found += f"[{_character_class(pattern[position:end])}]"
+            position = end + 1
+        elif char == "\\" and position < len(pattern):
+            found += re.escape(pattern[position])
+            position += 1
+        else:
+            found += re.escape(char)
+    return found
+
+
+def _character_class(text: str) -> str:
+    inverted, text = text.startswith("^"), text.removeprefix("^")
+    return "^" * inverted + text.replace("[", "\\[").replace("^", "\\^")

@@ -1,0 +1,95 @@
+"""Defines volume placement: the primary node that holds a volume's data, its replicas, and its replication and backup settings."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from common.model.base import EPOCH, Object, Spec
+
+DEFAULT_FAILOVER_AFTER = 60 * 10**9  # nanoseconds
+
+
+class BackupPlan(Spec, frozen=True, kw_only=True):
+    """Schedules a volume's backups to the target named `to`, `every` so many nanoseconds.
+
+    `keep` is restic's retention policy, keyed by last, hourly, daily, weekly, monthly and yearly. If it is empty, all backups are
+    kept.
+    """
+
+    to: str = ""
+    every: int = 0
+    keep: dict[str, int] = {}
+
+
+class VolumeHomeSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
+    """Holds the settings declared by the services that mount the volume.
+
+    - `copies`: the number of replicas on other nodes.
+    - `after`: the failover timeout, in nanoseconds without contact with the primary.
+    - `pause`: whether writing containers are frozen for the final pass of a replication.
+    - `before`, `behind`: hooks that run before and after that pass if `pause` is off, each only in the tasks that declare it.
+    - `anew`: whether a task starts with an empty volume after the failover timeout if there is no replica.
+    """
+
+    name: str = ""
+    copies: int = 0
+    after: int = DEFAULT_FAILOVER_AFTER
+    pause: bool = True
+    before: list[str] = []
+    behind: list[str] = []
+    anew: bool = False
+    backup: BackupPlan | None = None
+
+
+class VolumeState(Spec, frozen=True, kw_only=True):
+    """Holds a node's report about a volume. If all fields are defaults, the node has no data for it.
+
+    - `number`: the placement epoch that the data belongs to.
+    - `taken`: the time of a replica's snapshot; EPOCH on the primary.
+    - `size`: in bytes.
+    - `aside`: the names of volumes that preserve data from an earlier epoch.
+    - `backed_up`: the start of the last successful backup.
+    - `saving`, `saved`: the start of the running backup (EPOCH if none) and its progress, in steps of 10 percent.
+    - `trouble`: the error of the last replication or backup.
+    - `handed`: the `closing` count of a closed placement for which the next primary has received all data.
+    """
+
+    number: int = 0
+    taken: datetime = EPOCH
+    size: int = 0
+    aside: list[str] = []
+    backed_up: datetime = EPOCH
+    saving: datetime = EPOCH
+    saved: int = 0
+    trouble: str = ""
+    handed: int = 0
+
+
+class VolumeHome(Object, frozen=True, kw_only=True):
+    """Records a volume's placement. `node_id` is the primary.
+
+    - `number`: the epoch, incremented whenever the primary changes, so data from a lower epoch is stale.
+    - `copies`: the IDs of the nodes that should hold replicas.
+    - `states`: each node's report, by node ID.
+    - `moving`: the ID of the replica node that is to become the primary.
+    - `closed`: no task may use the volume until the move completes. `closing` counts how often it has been closed.
+    - `since`: when the move started, or when the volume was closed for it.
+    - `note`: why the last move was aborted.
+    - `leaving`: the volume is being removed from all nodes.
+    - `released`: tasks may start with an empty volume on another node (manager/loops/reprovision.py).
+    - `addresses`: the peer host:port of these nodes. It is set only in assignments, never in the store.
+    """
+
+    spec: VolumeHomeSpec
+    node_id: str = ""
+    number: int = 1
+    copies: list[str] = []
+    moving: str = ""
+    closed: bool = False
+    closing: int = 0
+    since: datetime = EPOCH
+    note: str = ""
+    leaving: bool = False
+    released: bool = False
+    states: dict[str, VolumeState] = {}
+    addresses: dict[str, str] = {}

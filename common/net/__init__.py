@@ -1,0 +1,1 @@
+"""Low-level networking: address parsing, TCP keepalive, TLS trust, HTTP client helpers and peer addresses."""

@@ -1,0 +1,58 @@
+"""Parses the `registry` setting, which lists the listen addresses of a node's registry, and the `registry-mirrors` setting."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from common.errors import InvalidArgument
+from common.text.image_reference import DEFAULT_DOMAIN
+
+OFF = "off"
+
+
+class ListenAddress(NamedTuple):
+    """Holds the IP addresses and the port to listen on."""
+
+    hosts: tuple[str, ...]
+    port: int
+
+    @property
+    def is_loopback(self) -> bool:
+        return all(ipaddress.ip_address(host).is_loopback for host in self.hosts)
+
+
+def parse_listen_address(text: str) -> ListenAddress:
+    """Parse localhost:PORT or IP:PORT. Raises InvalidArgument."""
+    host, _, port = text.rpartition(":")
+    if not (host and port.isdecimal() and 0 <= int(port) < 1 << 16):
+        raise InvalidArgument(f"invalid registry address {text!r}: it looks like localhost:5000, or is {OFF}")
+    if host == "localhost":
+        return ListenAddress(("127.0.0.1", "::1"), int(port))
+    try:
+        return ListenAddress((str(ipaddress.ip_address(host.strip("[]"))),), int(port))
+    except ValueError:
+        raise InvalidArgument(
+            f"invalid registry address {text!r}: {host!r} is neither localhost nor an IP address"
+        ) from None
+
+
+def listen_addresses(settings: list[str]) -> list[ListenAddress]:
+    return [parse_listen_address(text) for text in settings if text != OFF]
+
+
+def parse_mirrors(settings: Iterable[str]) -> Iterator[tuple[str, str]]:
+    """Yield the registry and mirror URL of each `registry-mirrors` entry."""
+    for text in settings:
+        of, _, url = text.rpartition("=")
+        yield of or DEFAULT_DOMAIN, url.rstrip("/")
+
+
+def is_local_registry(host: str, settings: list[str]) -> bool:
+    """Return whether `host`, such as localhost:5000, is this node's own registry on loopback."""
+    name, _, port = host.rpartition(":")
+    return any(
+        address.is_loopback and port == str(address.port) and (name == "localhost" or name.strip("[]") in address.hosts)
+        for address in listen_addresses(settings)
+    )

@@ -1,0 +1,43 @@
+"""Defines how a node queries its own manager about a volume backup: which node should run it, and the target with its secrets."""
+
+from __future__ import annotations
+
+import msgspec
+
+from common.model import Target
+from common.net.tunnel_api import NodeLocation
+
+TARGETS_PATH = "/shoal/v1/targets"  # on the manager's UNIX socket
+BACKUP_SITE_PATH = f"{TARGETS_PATH}/work"
+RESTORED_VOLUME_PATH = f"{TARGETS_PATH}/home"
+
+
+class BackupSiteRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """Describes a backup operation on `volume`.
+
+    `node` is a user-supplied node reference, and defaults to the volume's node. `target` defaults to that of the volume's backup
+    plan, and must exist if `strict` is set. `restored` is the volume that a restore creates.
+    """
+
+    volume: str = ""
+    node: str = ""
+    target: str = ""
+    strict: bool = False
+    restored: str = ""
+
+
+class RestoredVolume(msgspec.Struct, frozen=True, kw_only=True):
+    """Reports that a volume has been restored on a node."""
+
+    volume: str
+    node_id: str
+
+
+class BackupSite(msgspec.Struct, frozen=True, kw_only=True):
+    """Holds the node and target for an operation.
+
+    `place` is None if any node can run it, and `target` is None if managers do not know it.
+    """
+
+    place: NodeLocation | None = None
+    target: Target | None = None

@@ -1,0 +1,141 @@
+"""Defines the findings of `shoal doctor`: problems of a node or cluster, each with a suggested fix.
+
+The client POSTs to a daemon at CHECKUP_PATH. The daemon calls a manager at CLUSTER_CHECKUP_PATH, which queries each node over its
+session.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from typing import TypeVar
+
+import msgspec
+
+from common.identity.certificate import Certificate
+from common.model.base import EngineSpec
+from common.protocol.doctor import FORWARDING_BLOCKED, Difference
+
+CHECKUP_PATH = "/shoal/v1/checkup"  # on the daemon's socket
+CLUSTER_CHECKUP_PATH = "/shoal/v1/cluster-checkup"  # on the manager's socket
+STOP_IMPACT_PATH = "/shoal/v1/absence"  # on the manager's socket, followed by a node
+
+ERROR, WARNING, UNKNOWN, REPAIRED = LEVELS = ("error", "warning", "unknown", "repaired")  # most severe first
+MEMBERSHIP = "membership"  # topic of problems that disconnect a node from its cluster
+_DAY = 86400.0
+# seconds; same threshold as packaging/monitoring, reduced for short-lived certificates
+_EXPIRY_WARNING_PERIOD = 30 * _DAY
+CLOCK_SKEW_WARNING = 2.0  # seconds; smaller skew is not noticeable
+CLOCK_SKEW_ERROR = 300.0  # seconds; at 600, nodes reject each other's grants (common/auth/grants.py)
+
+T = TypeVar("T")
+
+
+class Finding(msgspec.Struct, frozen=True, kw_only=True):
+    """Reports the result of one check.
+
+    `level` is error (broken), warning (may break soon), unknown (the check could not run) or repaired. `text` describes the
+    problem and `next` the fix. `node` is a hostname, or empty for the whole cluster.
+    """
+
+    level: str
+    topic: str
+    text: str
+    next: str = ""
+    node: str = ""
+
+
+class CheckupRequest(EngineSpec, frozen=True, kw_only=True):
+    """Requests a checkup. With `repair`, problems that are safe to fix are fixed."""
+
+    repair: bool = False
+
+
+class Checkup(msgspec.Struct, frozen=True, kw_only=True):
+    """Holds the findings and the hostnames of the checked nodes."""
+
+    nodes: list[str] = []
+    findings: list[Finding] = []
+
+
+class ClusterCheckup(Checkup, frozen=True, kw_only=True):
+    """Holds a manager's response. `silent` maps the ID of each unreachable node to a finding about it."""
+
+    silent: dict[str, Finding] = {}
+
+
+class StopImpact(msgspec.Struct, frozen=True, kw_only=True):
+    """Predicts the impact of stopping a node.
+
+    `findings` lists what would break while it is down. `node` is its name and `state` its status. `returning` counts the running
+    standalone containers that restart when the machine boots.
+    """
+
+    node_id: str
+    node: str
+    state: str
+    findings: list[Finding] = []
+    returning: int = 0
+
+
+def run_check(check: Callable[[T], Iterable[Finding]], subject: T) -> list[Finding]:
+    """Run a check and return its findings. If it raises, report that with the function's name as the topic."""
+    try:
+        return [*check(subject)]
+    except Exception as error:  # noqa: BLE001 (one check that fails must not hide what the others find)
+        return [check_failed_finding(check.__name__, str(error) or type(error).__name__)]
+
+
+async def await_check(topic: str, check: Awaitable[list[Finding]]) -> list[Finding]:
+    """Await a check and return its findings. If it raises, report that under `topic`."""
+    try:
+        return await check
+    except Exception as error:  # noqa: BLE001 (as above)
+        return [check_failed_finding(topic, str(error) or type(error).__name__)]
+
+
+def check_failed_finding(topic: str, reason: str) -> Finding:
+    return Finding(level=UNKNOWN, topic=topic, text=f"the check of {topic} could not be done: {reason}")
+
+
+def sort_findings(findings: Iterable[Finding]) -> list[Finding]:
+    """Sort by severity.
+
+    Membership findings come first within a level, because they explain what a disconnected node reports about others.
+    """
+    return sorted(findings, key=lambda one: (LEVELS.index(one.level), one.topic != MEMBERSHIP, one.node, one.topic))
+
+
+def network_finding(found: Difference) -> Finding:
+    """Convert a difference found by `network doctor` to a finding."""
+    where = f"network {found.network}: " if found.network else ""
+    if found.thing.startswith(FORWARDING_BLOCKED):
+        return Finding(
+            level=ERROR,
+            topic="firewall",
+            text=where + found.text,
+            next="run that command, by which it lets them through",
+        )
+    if found.repaired:
+        return Finding(level=REPAIRED, topic="network", text=where + found.text)
+    return Finding(level=ERROR, topic="network", text=where + found.text, next="`shoal doctor --repair`")
+
+
+def expiry_findings(what: str, certificate: Certificate, now: float, step: str) -> Iterator[Finding]:
+    """Yield a finding if the certificate has expired, or has less than 30 days and less than a quarter of its lifetime left."""
+    left, whole = certificate.not_after - now, certificate.not_after - certificate.not_before
+    if left <= 0:
+        yield Finding(level=ERROR, topic="certificates", text=f"the certificate of {what} is over", next=step)
+    elif left < min(_EXPIRY_WARNING_PERIOD, whole / 4):
+        rest = f"{left / _DAY:.0f} days" if left > 2 * _DAY else f"{left / 3600:.0f} hours"
+        yield Finding(level=WARNING, topic="certificates", text=f"the certificate of {what} ends in {rest}", next=step)
+
+
+def clock_skew_findings(ahead: float, behind: float, other: str = "the manager's") -> Iterator[Finding]:
+    """Yield a finding if the node's clock is skewed. `ahead` and `behind` are lower bounds in seconds, relative to the `other` clock."""
+    apart = max(ahead, behind)
+    if apart > CLOCK_SKEW_WARNING:
+        text = f"the clock of this node is {apart:.0f} seconds {'ahead of' if ahead > behind else 'behind'} {other}"
+        level = ERROR if apart > CLOCK_SKEW_ERROR else WARNING
+        yield Finding(
+            level=level, topic="clock", text=text, next="`timedatectl set-ntp true` on every machine, or install chrony"
+        )

@@ -1,0 +1,259 @@
+"""Defines the requests that a node's registry sends to a manager (POST /shoal/v1/registry/…).
+
+A lookup of a missing object returns an empty response instead of an error, and the registry decides what that means.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+import msgspec
+
+from common.model import RegistryConfig
+from common.protocol.wire import BlobSourceReply
+
+PREFIX = "/shoal/v1/registry/"
+FIND_MANIFEST, FIND_BLOB, PUT_MANIFEST, PUT_BLOB, MOUNT = (
+    PREFIX + name for name in ("manifest", "blob", "put-manifest", "put-blob", "mount")
+)
+DELETE, TAGS, REPOSITORIES, REFERRERS, USAGE = (
+    PREFIX + name for name in ("delete", "tags", "repositories", "referrers", "usage")
+)
+REPORT_HELD, CHECK_REPLICATION, FIND_SOURCES, COLLECT, CONFIGURE = (
+    PREFIX + name for name in ("held", "copies", "sources", "collect", "configure")
+)
+# allowed for every node; deletion and cluster-wide changes are for managers only
+NODE_PATHS = frozenset(
+    {
+        FIND_MANIFEST,
+        FIND_BLOB,
+        PUT_MANIFEST,
+        PUT_BLOB,
+        MOUNT,
+        TAGS,
+        REPOSITORIES,
+        REFERRERS,
+        USAGE,
+        REPORT_HELD,
+        CHECK_REPLICATION,
+        FIND_SOURCES,
+    }
+)
+
+
+class Message(msgspec.Struct, frozen=True, kw_only=True):
+    pass
+
+
+class Blob(Message, frozen=True, kw_only=True):
+    """Describes a blob. `content` is its sha256 digest if `digest` uses another algorithm."""
+
+    digest: str
+    size: int
+    content: str = ""
+
+    @property
+    def content_digest(self) -> str:
+        """Return the digest under which the data is stored."""
+        return self.content or self.digest
+
+
+class FindManifest(Message, frozen=True, kw_only=True):
+    """Looks up a manifest by tag or digest."""
+
+    repository: str
+    reference: str
+
+
+class Manifest(Message, frozen=True, kw_only=True):
+    digest: str
+    size: int
+    media_type: str
+    content: str = ""
+    artifact_type: str = ""
+    at: datetime | None = None  # last push of the tag, or of the manifest if looked up by digest
+
+    @property
+    def content_digest(self) -> str:
+        return self.content or self.digest
+
+
+class FoundManifest(Message, frozen=True, kw_only=True):
+    """Holds the manifest, if found. `known` is whether the repository exists."""
+
+    manifest: Manifest | None = None
+    known: bool = False
+
+
+class FindBlob(Message, frozen=True, kw_only=True):
+    repository: str
+    digest: str
+
+
+class FoundBlob(Message, frozen=True, kw_only=True):
+    blob: Blob | None = None
+    known: bool = False
+
+
+class PutBlob(Message, frozen=True, kw_only=True):
+    """Adds a blob that the node has stored durably to a repository. Idempotent."""
+
+    node_id: str
+    repository: str
+    blob: Blob
+
+
+class MountBlob(Message, frozen=True, kw_only=True):
+    """Adds a blob from the repository `source`, or from any if it is empty, to `repository`."""
+
+    repository: str
+    digest: str
+    source: str = ""
+
+
+class PutManifest(Message, frozen=True, kw_only=True):
+    """Adds a durably stored manifest and points `tags` to it. With `lacking`, it may reference missing blobs and children."""
+
+    node_id: str
+    repository: str
+    manifest: Manifest
+    tags: list[str] = []
+    blobs: list[Blob] = []
+    children: list[str] = []
+    subject: str = ""
+    lacking: bool = False
+
+
+class MissingDigests(Message, frozen=True, kw_only=True):
+    """Lists the referenced digests that the repository lacks. If there are any, nothing was changed."""
+
+    digests: list[str] = []
+
+
+class DeleteRequest(Message, frozen=True, kw_only=True):
+    """Deletes a tag or a manifest digest, or a blob digest if `blob` is set."""
+
+    repository: str
+    reference: str
+    blob: bool = False
+
+
+class DeleteResult(Message, frozen=True, kw_only=True):
+    """Reports the result of a deletion. `users` are the manifests whose references prevented deleting a blob."""
+
+    done: bool = False
+    known: bool = False
+    users: list[str] = []
+
+
+class ListRequest(Message, frozen=True, kw_only=True):
+    """Requests up to `limit` (None for all) tags after `last`, or repository names if `repository` is empty."""
+
+    repository: str = ""
+    last: str = ""
+    limit: int | None = None
+
+
+class NameList(Message, frozen=True, kw_only=True):
+    names: list[str] = []
+    more: bool = False
+    known: bool = True
+
+
+class FindReferrers(Message, frozen=True, kw_only=True):
+    """Requests the manifests that refer to `subject`, after the digest `last` and optionally of one `artifact_type`."""
+
+    repository: str
+    subject: str
+    artifact_type: str = ""
+    last: str = ""
+
+
+class Referrers(Message, frozen=True, kw_only=True):
+    manifests: list[Manifest] = []
+    more: bool = False
+
+
+class HeldContent(Message, frozen=True, kw_only=True):
+    """Reports that the node has stored this content durably."""
+
+    node_id: str
+    digests: list[str]
+
+
+class CheckReplication(Message, frozen=True, kw_only=True):
+    """Checks whether this content is replicated to as many nodes as possible."""
+
+    digests: list[str]
+
+
+class ReplicationStatus(Message, frozen=True, kw_only=True):
+    """Lists the requested digests that are still under-replicated."""
+
+    waiting: list[str] = []
+
+
+class FindSources(Message, frozen=True, kw_only=True):
+    """Requests nodes from which this node can fetch the content."""
+
+    node_id: str
+    digest: str
+
+
+class Sources(Message, frozen=True, kw_only=True):
+    sources: list[BlobSourceReply] = []
+
+
+class CollectGarbage(Message, frozen=True, kw_only=True):
+    """Removes from all repositories the blobs that have been unreferenced for `grace` seconds.
+
+    With `untagged`, it also removes manifests that are not reachable from a tag, an index or a subject.
+    """
+
+    grace: float
+    untagged: bool = False
+
+
+class CollectionResult(Message, frozen=True, kw_only=True):
+    manifests: int = 0
+    blobs: int = 0
+    size: int = 0  # bytes no longer in any repository
+
+
+class RepositoryUsage(Message, frozen=True, kw_only=True):
+    """Reports a repository's usage. `size` counts each blob and manifest once, in bytes, even if other repositories share it."""
+
+    name: str
+    tags: int
+    manifests: int
+    blobs: int
+    size: int
+
+
+class NodeUsage(Message, frozen=True, kw_only=True):
+    """Reports a node's usage. `size` is in bytes, and `waiting` counts the blobs that it has yet to fetch."""
+
+    id: str
+    hostname: str
+    blobs: int
+    size: int
+    waiting: int
+
+
+class RegistryUsage(Message, frozen=True, kw_only=True):
+    """Reports the registry's usage. `size` counts each blob once, in bytes. `idle` is unreferenced, and `thin` is under-replicated."""
+
+    config: RegistryConfig
+    repositories: list[RepositoryUsage] = []
+    nodes: list[NodeUsage] = []
+    blobs: int = 0
+    size: int = 0
+    idle: int = 0
+    thin: int = 0
+
+
+class ConfigureRequest(Message, frozen=True, kw_only=True):
+    """Updates the registry's configuration. None leaves a value unchanged."""
+
+    copies: int | None = None
+    patience: int | None = None

@@ -1,0 +1,525 @@
+"""Defines the session messages between a manager and a worker: MessagePack over one WebSocket (GET /shoal/v1/session).
+
+The worker starts with Hello and the manager with Welcome. FromWorker and FromManager list the other messages. The manager replies
+to each Beat with a Beat, so that the worker knows it is alive. A worker that sees a gap in `sequence` reconnects. If
+`Hello.digest` shows that the worker is up to date, the manager sends an empty Incremental instead of a Complete.
+
+A message's tag is its original class name, which a renamed class must keep for compatibility with other releases. Fields and
+message types can be added: an older peer ignores unknown fields and decodes unknown types as Unknown. Any other change requires a
+new PROTOCOL.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from datetime import datetime
+from typing import TypeVar, get_args
+
+import msgspec
+
+from common.model import (
+    EPOCH,
+    Certificate,
+    Config,
+    Network,
+    NodeDescription,
+    PortConfig,
+    Secret,
+    Target,
+    Task,
+    TaskStatus,
+    Version,
+    Volume,
+    VolumeHome,
+    VolumeState,
+    WebRoute,
+    WireGuard,
+)
+from common.protocol.checkup import Finding
+from common.protocol.doctor import Difference
+
+PROTOCOL = 1
+LOG_WINDOW = 8
+M = TypeVar("M")
+
+
+class Message(msgspec.Struct, frozen=True, tag=True, omit_defaults=True, kw_only=True):
+    pass
+
+
+class Backend(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Describes one task of a service on one network.
+
+    `ready` means running, healthy and not stopping, so it receives new connections. `started` means that its container runs,
+    regardless of health; managers of earlier releases do not set it. `web_port` is from its TaskStatus.
+    """
+
+    task_id: str
+    slot: int = 0
+    node_id: str = ""
+    container_name: str = ""
+    address: str = ""  # without prefix length
+    address6: str = ""  # on dual-stack networks
+    aliases: list[str] = []
+    ready: bool = True
+    started: bool = False
+    web_port: int = 0
+
+
+class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Describes a service on one network: its names, VIP (empty for dnsrr) and backends.
+
+    On the ingress network, `ports` are its published ports and `web` its routes. On other networks, `exposed` lists the known
+    ports of its tasks. With `wakes`, a request to a route scales the service up from zero and waits for a task.
+    """
+
+    service_id: str
+    service_name: str
+    network_id: str
+    vip: str = ""
+    aliases: list[str] = []
+    ports: list[PortConfig] = []
+    exposed: list[PortConfig] = []
+    web: list[WebRoute] = []
+    wakes: bool = False
+    backends: list[Backend] = []
+
+    @property
+    def id(self) -> str:
+        return f"{self.service_id}/{self.network_id}"
+
+
+class Peer(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Describes an endpoint on a cluster network: a task, an attached container, or a node on the ingress network.
+
+    `host` and `port` are the data path of its node. On an encrypted network, traffic uses the node's `wireguard`, and none is
+    sent if that is None. `shows_clients` is copied from a node's description.
+    """
+
+    network_id: str
+    node_id: str
+    host: str
+    port: int = 4789
+    addresses: list[str] = []  # without prefix length
+    names: list[str] = []  # of an attached container
+    shows_clients: bool = False
+    wireguard: WireGuard | None = None
+
+
+class BlobAssignment(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Assigns registry content to the node. `held` means that managers know the node has it."""
+
+    digest: str
+    size: int
+    held: bool = False
+
+
+class ServiceCredentials(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Holds the registry credentials for a service's images, as X-Registry-Auth values.
+
+    `header` is the service's own, or else the cluster's for the container's image; nodes of earlier releases use only this.
+    `registries` holds all of the cluster's.
+    """
+
+    id: str  # service ID
+    header: str
+    registries: dict[str, str] = {}
+
+
+class WebSettings(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Holds the settings that every proxy needs (see WebConfig), plus the secrets (`accounts`) and configs (`pages`) that routes
+    reference.
+
+    `mark` identifies this cluster, and proxies serve it at CLUSTER_PROBE_PATH (common/web/service_routes.py).
+    """
+
+    mark: str = ""
+    thumbprint: str = ""
+    trusted: list[str] = []
+    proxy_protocol: bool = False
+    accounts: dict[str, bytes] = {}
+    pages: dict[str, bytes] = {}
+
+
+class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Holds the objects that a node needs, by kind and ID. Tasks include their resolved spec, and secrets and configs their data.
+
+    - `peers`: all endpoints on the node's networks except its own containers, by network and owner.
+    - `volumes`: the volumes to remove.
+    - `homes`: the placements of volumes whose data is, was or will be on this node. Their `states` show which nodes have
+      replicas.
+    - `certificates`: the certificates and keys for routes.
+    - `web`: a single object, present once any route exists.
+    - `targets`: by name, the targets of scheduled backups of this node's volumes, and those that this node hosts.
+
+    Secrets, registry credentials (`accounts`), certificates and targets are never written to a worker's disk.
+    """
+
+    tasks: dict[str, Task] = {}
+    networks: dict[str, Network] = {}
+    secrets: dict[str, Secret] = {}
+    configs: dict[str, Config] = {}
+    endpoints: dict[str, ServiceEndpoint] = {}
+    peers: dict[str, Peer] = {}
+    holds: dict[str, BlobAssignment] = {}
+    accounts: dict[str, ServiceCredentials] = {}
+    volumes: dict[str, Volume] = {}
+    certificates: dict[str, Certificate] = {}
+    web: dict[str, WebSettings] = {}
+    homes: dict[str, VolumeHome] = {}
+    targets: dict[str, Target] = {}
+
+
+class Hello(Message, frozen=True, kw_only=True):
+    node_id: str
+    description: NodeDescription
+    protocol: int = PROTOCOL
+    digest: str = ""  # of the assignments that the worker holds
+    sequence: int = 0
+    guests: list[str] = []  # IDs of containers that are, or are about to be, attached to cluster networks
+    instance: str = ""  # random ID of this daemon run
+
+
+class TaskUpdate(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    task_id: str
+    status: TaskStatus
+
+
+class StatusBatch(Message, frozen=True, kw_only=True):
+    updates: list[TaskUpdate]
+
+
+class Report(Message, frozen=True, kw_only=True):
+    """Reports a change in the node's description."""
+
+    description: NodeDescription
+
+
+class Beat(Message, frozen=True, kw_only=True):
+    """Carries a heartbeat. A manager's Beat can change the `heartbeat` and `silence` intervals set by Welcome.
+
+    `at` is the worker's send time in CLOCK_BOOTTIME seconds. A manager echoes the `at` of the last heartbeat known to the leader,
+    or 0 if there is none.
+    """
+
+    heartbeat: float = 0.0
+    silence: float = 0.0
+    at: float = 0.0
+
+
+class VolumeStates(Message, frozen=True, kw_only=True):
+    """Reports the node's state for volumes with a placement, by name.
+
+    A session's first message has all of them, and later ones only changes.
+    """
+
+    states: dict[str, VolumeState]
+
+
+class LogRequest(Message, frozen=True, kw_only=True):
+    """Requests the log of a task's container between `since` and `until`. A `tail` of -1 means all lines."""
+
+    id: str
+    task_id: str
+    follow: bool = False
+    stdout: bool = True
+    stderr: bool = True
+    since: datetime | None = None
+    until: datetime | None = None
+    tail: int = -1
+    details: bool = False
+
+
+class LogCancel(Message, frozen=True, kw_only=True):
+    id: str
+
+
+class LogMore(Message, frozen=True, kw_only=True):
+    """Acknowledges a chunk, allowing one more to be sent. At most LOG_WINDOW chunks per request are in flight."""
+
+    id: str
+
+
+class LogChunk(Message, frozen=True, kw_only=True):
+    """Carries log lines as (time, stream, line with newline), where stream 1 is stdout and 2 is stderr.
+
+    `end` closes the request. `lost` means that the connection failed, not the log itself.
+    """
+
+    id: str
+    lines: list[tuple[datetime, int, bytes]] = []
+    end: bool = False
+    error: str = ""
+    lost: bool = False
+
+
+class NetworkRequest(Message, frozen=True, kw_only=True):
+    """Requests a comparison of the node's kernel with the desired state of `networks` (names or IDs; empty for all).
+
+    With `repair`, differences are fixed. With `whole`, all other node checks run too. `digest` covers the assignments sent before
+    this request.
+    """
+
+    id: str
+    networks: list[str] = []
+    repair: bool = False
+    digest: str = ""
+    whole: bool = False
+
+
+class NetworkReport(Message, frozen=True, kw_only=True):
+    """Responds to a NetworkRequest. `networks` are the requested ones that the node knows.
+
+    For a `whole` request, `findings` holds the other checks' results, and `began` and `ended` are Unix seconds on the node's
+    clock.
+    """
+
+    id: str
+    networks: list[str] = []
+    differences: list[Difference] = []
+    error: str = ""
+    findings: list[Finding] = []
+    began: float = 0.0
+    ended: float = 0.0
+
+
+class EndpointsApplied(Message, frozen=True, kw_only=True, tag="Told"):
+    """Confirms that service endpoints are programmed up to the message with this `sequence`."""
+
+    sequence: int
+
+
+class Drain(Message, frozen=True, kw_only=True):
+    """Requests a Drained reply once no node routes new connections to the tasks that this node is about to stop."""
+
+    id: int
+
+
+class Drained(Message, frozen=True, kw_only=True):
+    """Confirms that no responsive node still routes new connections to the tasks."""
+
+    id: int
+
+
+UsageSample = tuple[float, int, int]
+
+
+class Usage(Message, frozen=True, kw_only=True):
+    """Reports usage for the five minutes starting at `at`, in Unix seconds.
+
+    `services` has the CPUs, memory bytes and network bytes per second of this node's tasks, by service ID. In `node`, the third
+    value is the bytes used on the disk of `--root`.
+    """
+
+    at: int
+    node: UsageSample
+    services: dict[str, UsageSample] = {}
+
+
+class MetricRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Requests a number from an HTTP URL, fetched from this task's network: either the response body or a Prometheus `metric` in it.
+
+    The URL's host is a name on one of `networks` (IDs), or localhost if there are none.
+    """
+
+    task: str
+    url: str
+    metric: str = ""
+    networks: list[str] = []
+
+
+class LoadRequest(Message, frozen=True, kw_only=True):
+    """Requests the resource usage of `tasks` (IDs), custom metrics (`numbers`, under any keys), and the idle time of the
+    services in `visits`.
+    """
+
+    id: str = ""
+    tasks: list[str] = []
+    numbers: dict[str, MetricRequest] = {}
+    visits: list[str] = []
+
+
+class LoadReport(Message, frozen=True, kw_only=True):
+    """Responds to a LoadRequest. `at` is in seconds on the node's monotonic clock.
+
+    - `tasks`: CPU nanoseconds since the container started and memory bytes, for each running task.
+    - `numbers`: each custom metric's value or error message.
+    - `idle`: seconds since the last request to each service's routes; infinite if there was none, and omitted if unknown.
+    """
+
+    id: str
+    at: float
+    tasks: dict[str, tuple[int, int]] = {}
+    numbers: dict[str, float | str] = {}
+    idle: dict[str, float] = {}
+
+
+class Welcome(Message, frozen=True, kw_only=True):
+    node_id: str
+    heartbeat: float  # seconds between Beats
+    silence: float = 2.0  # seconds without a message after which the worker tries another manager
+
+
+class MembershipUpdate(Message, frozen=True, kw_only=True, tag="Membership"):
+    """Carries the node's desired membership, after Welcome and on every change.
+
+    - `role`: the role that its certificate should have. `renew`: it should renew its certificate now.
+    - `leaving`: it remains a manager only until it is removed from the Raft group, which it may not notice otherwise.
+    - `unlock_key`: encrypts a manager's keys on disk; None without autolock.
+    - `grant_key`: verifies grants (common/auth/grants.py). Grants from the recently `removed` nodes are rejected.
+    - `network_keys`: an increase requests new keys for encrypted networks.
+    - `cluster_key`: the digest of a cluster key. A manager that lacks the key must fetch it with a new certificate.
+    """
+
+    role: str
+    managers: list[str] = []  # host:port, best first
+    roots: str = ""  # PEM
+    renew: bool = False
+    leaving: bool = False
+    unlock_key: str | None = None
+    grant_key: bytes = b""
+    removed: list[str] = []
+    network_keys: int = 0
+    cluster_key: str = ""
+
+
+class Complete(Message, frozen=True, kw_only=True):
+    sequence: int
+    assignments: Assignments
+
+
+class Incremental(Message, frozen=True, kw_only=True):
+    """Carries the changes since `sequence - 1`: changed objects in full, and removed IDs by kind (tasks, networks, …)."""
+
+    sequence: int
+    changed: Assignments = Assignments()
+    removed: dict[str, list[str]] = {}
+
+
+class IncomingBlob(msgspec.Struct, frozen=True, array_like=True):
+    """Describes a blob being downloaded from its `upstream` registry or from another node. A `public` blob needs no authorization."""
+
+    digest: bytes
+    public: bool = False
+    upstream: bool = False
+
+
+class Holds(Message, frozen=True, kw_only=True):
+    """Reports by raw digest the blobs that the worker has gained or lost since its last report.
+
+    Any node may fetch `public` blobs, while `private` ones require proof of access.
+    """
+
+    public: list[bytes] = []
+    private: list[bytes] = []
+    lost: list[bytes] = []
+    receiving: list[IncomingBlob] = []
+
+
+class BlobSourceRequest(Message, frozen=True, kw_only=True, tag="Ask"):
+    """Requests a source from which to fetch a blob. See manager/dispatcher/p2p/index.py."""
+
+    id: str
+    digest: bytes
+    proved: bool = False
+    public: bool = False
+    avoid: list[str] = []
+    upstream: bool = True
+    joins: bool = True
+
+
+class BlobSourceReply(Message, frozen=True, kw_only=True, tag="Source"):
+    """Responds to the BlobSourceRequest with this ID: a node at `address` with a `grant` for it, the upstream registry, or no source."""
+
+    id: str
+    node_id: str = ""
+    address: str = ""
+    grant: str = ""
+    upstream: bool = False
+
+
+class Recount(Message, frozen=True, kw_only=True):
+    """Requests a full report of the worker's blobs, because the managers have lost their index."""
+
+
+class Unknown(Message, frozen=True, kw_only=True):
+    """Stands in for a message type from a newer release."""
+
+
+FromWorker = (
+    Hello
+    | StatusBatch
+    | Report
+    | Beat
+    | LogChunk
+    | NetworkReport
+    | Holds
+    | BlobSourceRequest
+    | EndpointsApplied
+    | Drain
+    | Usage
+    | LoadReport
+    | VolumeStates
+    | Unknown
+)
+FromManager = (
+    Welcome
+    | MembershipUpdate
+    | Beat
+    | Complete
+    | Incremental
+    | LogRequest
+    | LogMore
+    | LogCancel
+    | NetworkRequest
+    | LoadRequest
+    | BlobSourceReply
+    | Recount
+    | Drained
+    | Unknown
+)
+
+encode = msgspec.msgpack.Encoder().encode
+_from_worker: msgspec.msgpack.Decoder[FromWorker] = msgspec.msgpack.Decoder(FromWorker)
+_from_manager: msgspec.msgpack.Decoder[FromManager] = msgspec.msgpack.Decoder(FromManager)
+
+_encode_canonical = msgspec.msgpack.Encoder(order="deterministic").encode
+
+
+class _MessageTag(msgspec.Struct, frozen=True):
+    type: str
+
+
+_decode_tag = msgspec.msgpack.Decoder(_MessageTag).decode
+
+
+def decode_from_worker(data: bytes) -> FromWorker:
+    """Decode a worker's message. Raises msgspec.DecodeError if it is malformed."""
+    return _decode_or_unknown(data, _from_worker)
+
+
+def decode_from_manager(data: bytes) -> FromManager:
+    """Decode a manager's message. Raises msgspec.DecodeError if it is malformed."""
+    return _decode_or_unknown(data, _from_manager)
+
+
+def _decode_or_unknown(data: bytes, decoder: msgspec.msgpack.Decoder[M]) -> M | Unknown:
+    try:
+        return decoder.decode(data)
+    except msgspec.ValidationError:
+        if _decode_tag(data).type in {kind.__struct_config__.tag for kind in get_args(decoder.type)}:
+            raise
+        return Unknown()
+
+
+def assignments_digest(assignments: Assignments) -> str:
+    """Compute the value of `Hello.digest`, which is equal on both sides if the worker is up to date.
+
+    A task's status, version and update time are excluded, because they result from the worker's own reports and are not sent
+    back.
+    """
+    tasks = {
+        id: msgspec.structs.replace(task, status=TaskStatus(), version=Version(), updated_at=EPOCH)
+        for id, task in assignments.tasks.items()
+    }
+    return hashlib.sha256(_encode_canonical(msgspec.structs.replace(assignments, tasks=tasks))).hexdigest()

@@ -1,0 +1,76 @@
+"""Parses a volume's replication and backup settings from the labels of its mounts, which Docker's clients can set too.
+
+    shoal.copies=2   shoal.after=60s   shoal.pause=off   shoal.before=COMMAND   shoal.behind=COMMAND   shoal.anew=on
+    shoal.backup="offsite every=6h daily=7"   (common/notation/backups.py)
+
+The keys under a compose volume's `x-shoal` have the same names, except that `anew` is written as `empty: allowed` together with
+`after`. These labels are not applied to the volume that a node creates.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from common.model.volume_placement import VolumeHomeSpec
+from common.notation.backups import parse_backup
+from common.notation.units import parse_duration
+
+LABEL_PREFIX = "shoal."
+SLOT_TEMPLATE = re.compile(r"\{\{\s*\.Task\.Slot\s*\}\}")  # in a volume's name
+MAX_VOLUME_REPLICAS = 7  # more replicas cost time without benefit
+MIN_FAILOVER_AFTER = 15 * 10**9  # nanoseconds; nodes need this long to fence the writer
+
+
+def placement_labels(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return only the labels that this module parses."""
+    return {name: value for name, value in labels.items() if name in PLACEMENT_LABELS}
+
+
+def parse_placement_spec(name: str, labels: Mapping[str, str]) -> VolumeHomeSpec:
+    """Build a volume's spec from its labels. Raises ValueError."""
+    found = {key: _parse_label(key, labels[label]) for key in _PARSERS if (label := f"{LABEL_PREFIX}{key}") in labels}
+    return VolumeHomeSpec(name=name, **found)
+
+
+def _parse_label(key: str, text: str) -> Any:
+    try:
+        return _PARSERS[key](text)
+    except ValueError as error:
+        raise ValueError(f"{LABEL_PREFIX}{key}: {error}") from None
+
+
+def _parse_replica_count(text: str) -> int:
+    if not text.isascii() or not text.isdigit() or int(text) > MAX_VOLUME_REPLICAS:
+        raise ValueError(f"a number from 0 to {MAX_VOLUME_REPLICAS} is needed, not {text!r}")
+    return int(text)
+
+
+def _parse_failover_after(text: str) -> int:
+    try:
+        found = parse_duration(text)
+    except ValueError as error:
+        raise ValueError(f"{error}. This is a time; a command that runs after each copy is called `behind`") from None
+    if found < MIN_FAILOVER_AFTER:
+        raise ValueError(f"{text} is too short: write 15s or more. A node that restarts takes about a minute")
+    return found
+
+
+def _parse_on_off(text: str) -> bool:
+    if text not in ("on", "off"):
+        raise ValueError(f"on or off is needed, not {text!r}")
+    return text == "on"
+
+
+_PARSERS: dict[str, Callable[[str], Any]] = {
+    "copies": _parse_replica_count,
+    "after": _parse_failover_after,
+    "pause": _parse_on_off,
+    "before": shlex.split,
+    "behind": shlex.split,
+    "anew": _parse_on_off,
+    "backup": parse_backup,
+}
+PLACEMENT_LABELS = tuple(f"{LABEL_PREFIX}{key}" for key in _PARSERS)

@@ -1,0 +1,36 @@
+"""Determines from a service's spec which mounts are eligible for a volume placement, that is, a primary node.
+
+Managers decide whether they actually get one (manager/state/volumes.py). Services deployed by `shoal up` always do.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from common.model.service import ServiceMode
+from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Mount
+from common.specs.volume_labels import SLOT_TEMPLATE
+
+
+def is_placeable(mount: Mount) -> bool:
+    if mount.type != "volume" or mount.anonymous or mount.external or is_shared_storage(mount):
+        return False
+    return not (mount.volume_options and mount.volume_options.labels.get(EMPTY_LABEL) == EMPTY_ALLOWED)
+
+
+def is_shared_storage(mount: Mount) -> bool:
+    """Return whether the volume uses a driver or driver options, which usually means storage that all nodes share."""
+    driver = mount.volume_options.driver_config if mount.volume_options else None
+    return driver is not None and (driver.name not in ("", "local") or bool(driver.options))
+
+
+def has_volume_affinity(mode: ServiceMode, mount: Mount) -> bool:
+    """Return whether tasks can be scheduled to the volume's node. Global services have separate data on every node."""
+    return is_placeable(mount) and not (mode.global_ or mode.global_job)
+
+
+def single_writer_mounts(mode: ServiceMode, mounts: Iterable[Mount]) -> Iterator[Mount]:
+    """Yield the mounts that a task and its replacement would both write to. If one has a placement, start-first is not allowed."""
+    # others differ for each task
+    lasting = (mount for mount in mounts if "{{" not in SLOT_TEMPLATE.sub("", mount.source))
+    return (mount for mount in lasting if not mount.read_only and has_volume_affinity(mode, mount))

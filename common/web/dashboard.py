@@ -1,0 +1,82 @@
+"""Serves the dashboard's built files for both `shoal dashboard` and `shoald --dashboard`.
+
+The files are read once, so a page keeps getting a consistent set while another version is being installed.
+"""
+
+from __future__ import annotations
+
+import mimetypes
+import os
+import re
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from aiohttp import web
+
+from common.errors import NotFound, Unavailable
+
+PREFIX = "/dashboard"
+TICKET_PATH = f"{PREFIX}/ticket"  # issues a ticket for the URL in the "for" parameter (common/auth/tickets.py)
+SIGN_IN_PATH = "/shoal/v1/sign-in"  # GET: the OIDC provider, if any (common/protocol/users_api.py); POST: its response
+SESSION_PATH = f"{PREFIX}/session"  # GET: current user; POST: exchange a token for a session token; DELETE: sign out
+DIST_DIR = Path(__file__).parents[2] / "dashboard" / "dist"  # in a checkout and when installed
+NOT_BUILT_MESSAGE = (
+    "the dashboard's page is not in this installation: it is built with Node.js. In a checkout, run `make dashboard`; "
+    "or install Shoal from a release, which has the page. All other commands work without it"
+)
+SECURITY_HEADERS = {
+    # A foreign script could read the page's token. Inline styles are allowed because terminals set colors and sizes with them.
+    "Content-Security-Policy": "default-src 'none'; script-src 'self'; connect-src 'self'; img-src 'self'; "
+    "style-src 'self' 'unsafe-inline'; require-trusted-types-for 'script'; trusted-types 'none'; base-uri 'none'; "
+    "form-action 'none'; frame-ancestors 'none'",
+    "X-Frame-Options": "DENY",
+    "X-Content-Type-Options": "nosniff",
+    "Referrer-Policy": "no-referrer",
+    "Cross-Origin-Opener-Policy": "same-origin",
+    "Cross-Origin-Resource-Policy": "same-origin",
+}
+_INDEX_FILE = "index.html"
+# legacy session cookies, which browsers send to every port of a host
+_LEGACY_COOKIES = re.compile(r"shoal_token|shoal_dashboard_\d+")
+
+
+def load_static_files() -> Mapping[str, bytes]:
+    """Return the files by relative path. Raises Unavailable if the dashboard has not been built."""
+    folder = DIST_DIR
+    if not (folder / _INDEX_FILE).is_file():
+        raise Unavailable(NOT_BUILT_MESSAGE)
+    return dict(_read(folder))
+
+
+def _read(folder: Path) -> Iterator[tuple[str, bytes]]:
+    for place, _, names in os.walk(folder):
+        for path in (Path(place, name) for name in names):
+            yield path.relative_to(folder).as_posix(), path.read_bytes()
+
+
+async def add_security_headers(request: web.Request, response: web.StreamResponse) -> None:
+    """Add security headers and expire legacy cookies.
+
+    Install this for every response of a server that hosts the dashboard, so that container or user data is never run as a page.
+    """
+    response.headers.update(SECURITY_HEADERS)
+    for name in filter(_LEGACY_COOKIES.fullmatch, request.cookies):
+        response.headers.add("Set-Cookie", f"{name}=; Max-Age=0; Path=/")
+
+
+def static_file_response(files: Mapping[str, bytes], name: str) -> web.Response:
+    """Serve one of `files`, or the index page if `name` is empty. Raises NotFound."""
+    name = name or _INDEX_FILE
+    if name not in files:
+        raise NotFound(f"the dashboard has no file {name}")
+    kind = mimetypes.guess_type(name)[0] or "application/octet-stream"
+    response = web.Response(body=files[name], content_type=kind)
+    response.headers["Cache-Control"] = (
+        "max-age=31536000, immutable" if name.startswith("assets/") else "no-cache"  # asset names contain a digest
+    )
+    response.enable_compression()
+    return response
+
+
+def redirect_to_dashboard() -> web.Response:
+    return web.Response(status=308, headers={"Location": f"{PREFIX}/"})

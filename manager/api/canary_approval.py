@@ -1,0 +1,45 @@
+"""Endpoint that approves an update waiting after its canary. This is an extension to the Docker API."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from aiohttp import web
+
+from common.api import http
+from common.errors import Conflict, VersionConflict
+from common.model import Service
+from common.text.update_failure import summarize_update_failure
+from manager.api.context import Endpoints
+from manager.state.canary import awaits_approval, is_update_paused, promote_canary
+from manager.state.lookup import require_object
+from manager.store.base import Change, Put, View
+
+
+class CanaryApprovalApi(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [web.post("/shoal/v1/cluster/services/{id}/approve", self.approve)]
+
+    async def approve(self, request: web.Request) -> web.Response:
+        """Approve the pending update. If `version` is given, reject the request when the spec has changed since that version."""
+        seen = http.query_int(request, "version")
+
+        def build(view: View) -> tuple[Sequence[Change], None]:
+            service = require_object(view, Service, request.match_info["id"])
+            if seen is not None and not service.respecified_at < seen <= service.version.index:
+                raise VersionConflict("update out of sequence", ("service", service.id))
+            _check_approvable(service)
+            return [Put(promote_canary(service, view.now))], None
+
+        await self._context.transact(build)
+        return http.empty_response()
+
+
+def _check_approvable(service: Service) -> None:
+    """Raise Conflict if there is no canary or it has failed. A canary that is still starting can be approved."""
+    name, status = service.spec.name, service.update_status
+    if service.trial is None:
+        raise Conflict(f"no update of service {name} waits for approval", ("service", service.id))
+    if status and is_update_paused(service) and not awaits_approval(service):
+        steps = f"update the service again, or go back by `shoal service rollback {name}`"
+        raise Conflict(f"the update of service {name} has failed: {summarize_update_failure(status.message)}: {steps}")

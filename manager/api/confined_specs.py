@@ -1,0 +1,65 @@
+"""Adjusts the specs of services owned by users with the deploy role, both when they submit one and when an admin updates it."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from common.auth import caller
+from common.auth.caller import DEPLOY, Caller
+from common.compose.names import STACK_LABEL
+from common.ids import object_id
+from common.model import Network, NetworkSpec, ServiceSpec
+from common.model.service import NetworkAttachmentConfig
+from manager.api.docker_clients import restore_extension_fields
+from manager.stacks.overlay_view import OverlayView
+from manager.store.base import Change, Put, View
+from manager.validation.confinement import confinement_violation
+
+
+class SpecWithNetwork(NamedTuple):
+    """A spec and the `changes` that create its network. `view` already includes that network."""
+
+    view: View
+    spec: ServiceSpec
+    changes: list[Change]
+
+
+def with_default_network(view: View, spec: ServiceSpec, before: ServiceSpec | None = None) -> SpecWithNetwork:
+    """Attach a deploy user's service to its stack's default network if the spec names none.
+
+    Otherwise its tasks would share the node's bridge with other users' containers. A service that an admin created without a
+    network is left unchanged.
+    """
+    asker, stack = caller.current(), spec.labels.get(STACK_LABEL, "")
+    named = spec.task_template.networks or spec.networks
+    as_before = before is not None and not before.task_template.networks
+    if asker.role != DEPLOY or named or as_before or stack not in asker.stacks:
+        return SpecWithNetwork(view, spec, [])
+    name = f"{stack}_default"
+    found = next(iter(view.find(Network, "name", name.lower())), None)
+    network = found or Network(
+        id=object_id(), spec=NetworkSpec(name=name, driver="overlay", scope="swarm", labels={STACK_LABEL: stack})
+    )
+    ahead = OverlayView(view)
+    ahead.put(network)
+    attachment = NetworkAttachmentConfig(target=network.id)
+    spec = replace(spec, task_template=replace(spec.task_template, networks=[attachment]))
+    return SpecWithNetwork(ahead, spec, [] if found else [Put(network)])
+
+
+def merge_client_spec(view: View, before: ServiceSpec, given: ServiceSpec, agent: str) -> ServiceSpec:
+    """Return `given` with the extension fields that Docker clients drop restored.
+
+    Fields set by a deploy user are not restored if the update grants privileges that this user lacks, because the admin making
+    the update cannot see those fields.
+    """
+    found = restore_extension_fields(before, given, agent)
+    stack = before.labels.get(STACK_LABEL, "")
+    hidden = found != given and before.confined and caller.current().role != DEPLOY
+    return (
+        given
+        if hidden and confinement_violation(view, found.task_template, Caller(role=DEPLOY, stacks=(stack,)))
+        else found
+    )

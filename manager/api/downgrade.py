@@ -1,0 +1,36 @@
+"""Prepares for a downgrade by deleting nonessential records that an older release cannot read."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from aiohttp import web
+
+from common.api import http
+from common.model import Stack, VolumeHome
+from common.model.feature_gates import CONTAINER_EXTENSIONS, RECEIVERS, USERS, VOLUME_PLACEMENTS, WEB
+from manager.api.context import Endpoints
+from manager.store.base import Change, Delete, View
+from manager.validation.version_skew import describe_unreadable_objects
+
+PATH = "/shoal/v1/cluster/forget"
+
+
+class DowngradeApi(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [web.post(PATH, self.prepare_downgrade)]
+
+    async def prepare_downgrade(self, _: web.Request) -> web.Response:
+        """Delete stack records and volume placements.
+
+        In the response, `Forgotten` describes what was deleted and `Left` the user-created objects that must be removed manually.
+        """
+        return http.json_response(await self._context.transact(_downgrade_changes))
+
+
+def _downgrade_changes(view: View) -> tuple[Sequence[Change], dict[str, str]]:
+    said = {
+        "Forgotten": describe_unreadable_objects(view, (USERS, RECEIVERS, WEB)),
+        "Left": describe_unreadable_objects(view, (CONTAINER_EXTENSIONS[0], VOLUME_PLACEMENTS)),
+    }
+    return [*map(Delete, view.all(Stack)), *map(Delete, view.all(VolumeHome))], said

@@ -1,0 +1,53 @@
+"""Endpoint that runs a job on demand, independently of its schedule. This is an extension to the Docker API."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from aiohttp import web
+
+from common.api import http
+from common.errors import Conflict, InvalidArgument
+from common.model import Service, Spec
+from common.model.feature_gates import SCHEDULES
+from manager.api.context import Endpoints
+from manager.state.lookup import require_object
+from manager.state.runs import run_blocked_reason, start_run
+from manager.state.slots import is_job
+from manager.store.base import Change, Put, View
+from manager.validation.version_skew import check_managers_support
+
+
+class RunRequest(Spec, frozen=True, kw_only=True):
+    """A request to run a job. `args` overrides the job's arguments unless it is None."""
+
+    args: list[str] | None = None
+
+
+class JobRunsApi(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [web.post("/shoal/v1/cluster/services/{id}/run", self.run)]
+
+    async def run(self, request: web.Request) -> web.Response:
+        """Start a run and return its number without waiting for it."""
+        given = await http.read_json(request, RunRequest)
+
+        def build(view: View) -> tuple[Sequence[Change], int]:
+            check_managers_support(view, SCHEDULES, "runs of jobs")
+            service = require_object(view, Service, request.match_info["id"])
+            _check_runnable(service)
+            after = start_run(service, view.now, args=given.args)
+            assert after.job_status is not None
+            return [Put(after)], after.job_status.job_iteration.index
+
+        return http.json_response({"Run": await self._context.transact(build)}, 201)
+
+
+def _check_runnable(service: Service) -> None:
+    name, about = service.spec.name, ("service", service.spec.name)
+    if not is_job(service):
+        raise InvalidArgument(f"service {name} is no job: only jobs have runs", about)
+    if service.stopped:
+        raise Conflict(f"service {name} is stopped: start it first", about)
+    if why := run_blocked_reason(service):
+        raise Conflict(f"job {name} cannot run now: it is {why}", about)

@@ -1,0 +1,91 @@
+"""Locates a task's container, so that the local node can forward requests to it (common/net/tunnel_api.py)."""
+
+from __future__ import annotations
+
+import time
+
+from aiohttp import web
+
+from common.api import http
+from common.auth import caller, grants
+from common.errors import InvalidArgument, NotFound
+from common.model import Node, Service, Task
+from common.net.tunnel_api import LOCATE_PATH, ContainerLocation, NodeLocation
+from manager.api.context import Context, Endpoints
+from manager.state.lookup import node_name
+from manager.state.slots import should_run
+from manager.state.specs import task_spec
+from manager.store.base import View
+from manager.validation.confinement import confinement_violation
+
+SHORT_ID_LENGTH = 12  # minimum ID prefix length, as shown in listings
+
+
+class LocateApi(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [web.get(LOCATE_PATH, self.list_nodes), web.get(LOCATE_PATH + "/{name}", self.locate_container)]
+
+    async def list_nodes(self, request: web.Request) -> web.Response:
+        """List the nodes. With `open`, list only those that give managers access to all their containers."""
+        wanted = http.query_bool(request, "open")
+        nodes = [node for node in self._context.view.all(Node) if node.description.open or not wanted]
+        return http.json_response([NodeLocation(**node_location_fields(self._context, node)) for node in nodes])
+
+    async def locate_container(self, request: web.Request) -> web.Response:
+        view, name = self._context.view, request.match_info["name"]
+        task = resolve_task(view, name)
+        node = view.get(Node, task.node_id) if task is not None else None
+        if task is None or node is None:
+            raise NotFound(f"no node has a container of a task {name}", ("container", name))
+        place = ContainerLocation(
+            task_id=task.id,
+            task_name=task.name,
+            container_id=container_id_of(task),
+            closed=confinement_violation(self._context.store.view(), task_spec(view, task), caller.current()),
+            **node_location_fields(self._context, node),
+        )
+        return http.json_response(place)
+
+
+def node_location_fields(context: Context, node: Node) -> dict[str, str]:
+    """Return the NodePlace fields for a node."""
+    key = context.dispatcher.sharing.grant_key(node.id)
+    return {
+        "node_id": node.id,
+        "host": node_name(node),
+        "address": node.description.peers if node.status.state == "ready" else "",
+        "grant": grants.issue_container_grant(key, context.node_id, now=time.time()) if key else "",
+    }
+
+
+def container_id_of(task: Task) -> str:
+    return task.status.container_status.container_id if task.status.container_status else ""
+
+
+def resolve_task(view: View, name: str) -> Task | None:
+    """Find a task by its ID, its name (with or without the ID suffix) or its container ID. Raises InvalidArgument."""
+    service, _, last = name.removeprefix("/").rpartition(".")
+    exact = view.get(Task, last)
+    if exact is not None and (not service or exact.name == f"{service}.{last}"):
+        return exact if container_id_of(exact) else None
+    return _find_by_slot(view, service, last) if service else _find_by_short_id(view, last)
+
+
+def _find_by_slot(view: View, name: str, slot: str) -> Task | None:
+    """Return the slot's current task, or else the latest one that had a container."""
+    services = [service for service in view.find(Service, "name", name.lower()) if service.spec.name == name]
+    tasks = [task for service in services for task in view.find(Task, "slot", f"{service.id}.{slot}")]
+    return max(filter(container_id_of, tasks), key=lambda task: (should_run(task), task.created_at), default=None)
+
+
+def _find_by_short_id(view: View, start: str) -> Task | None:
+    if len(start) < SHORT_ID_LENGTH or not start.isalnum():
+        return None
+    found = [
+        task
+        for task in view.all(Task)
+        if (id := container_id_of(task)) and (id.startswith(start) or task.id.startswith(start))
+    ]
+    if len(found) > 1:
+        raise InvalidArgument(f"{len(found)} tasks' containers begin with {start}: give more of the id")
+    return found[0] if found else None

@@ -1,0 +1,73 @@
+"""Reads a task's log and resumes after a lost connection, since the task's node reconnects to another manager."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
+from contextlib import aclosing
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from common.errors import ShoalError, Unavailable
+from common.protocol.wire import LogChunk, LogRequest
+
+RECONNECT_TIMEOUT = 10.0  # seconds
+RETRY_DELAY = 0.3  # seconds
+
+Line = tuple[datetime, int, bytes]  # same layout as in LogChunk
+OpenLogStream = Callable[[LogRequest], AsyncGenerator[LogChunk, None]]
+
+
+class TaskLogReader:
+    """Reads one task's log across reconnects. Each call to `ask` opens a new stream."""
+
+    def __init__(self, ask: OpenLogStream, options: LogRequest) -> None:
+        self._open_stream = ask
+        self._options = options
+        self._last_timestamp: datetime | None = None  # timestamp of the latest line
+        self._lines_at_timestamp = 0  # lines received with that timestamp
+        self._duplicates_to_skip = 0  # how many of them the new stream will repeat
+
+    async def lines(self) -> AsyncGenerator[Line, None]:
+        """Yield the log's lines. Raises ShoalError on failure, after yielding the lines received so far."""
+        lost: tuple[float, str] | None = None  # time and cause of the disconnect
+        while True:
+            try:
+                async with aclosing(self._open_stream(self._resume_request())) as chunks:
+                    async for chunk in chunks:
+                        for line in self._skip_duplicates(chunk.lines):
+                            yield line
+                        if chunk.error and not chunk.lost:
+                            raise ShoalError(chunk.error)
+                        lost = (time.monotonic(), chunk.error) if chunk.lost else None
+            except Unavailable as error:
+                if lost is None:
+                    if not self._options.follow:
+                        raise
+                    lost = (time.monotonic(), error.message)  # a restarted node may not have reconnected yet
+            if lost is None:
+                return
+            if time.monotonic() - lost[0] > RECONNECT_TIMEOUT:
+                raise Unavailable(lost[1])
+            await asyncio.sleep(RETRY_DELAY)
+
+    def _resume_request(self) -> LogRequest:
+        self._duplicates_to_skip = self._lines_at_timestamp
+        return (
+            self._options
+            if self._last_timestamp is None
+            else replace(self._options, since=self._last_timestamp, tail=-1)
+        )
+
+    def _skip_duplicates(self, lines: Iterable[Line]) -> Iterator[Line]:
+        """Yield the lines that were not already received before the reconnect."""
+        for line in lines:
+            if self._duplicates_to_skip and line[0] == self._last_timestamp:
+                self._duplicates_to_skip -= 1
+                continue
+            self._duplicates_to_skip = 0
+            self._lines_at_timestamp = self._lines_at_timestamp + 1 if line[0] == self._last_timestamp else 1
+            self._last_timestamp = line[0]
+            yield line

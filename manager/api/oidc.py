@@ -1,0 +1,189 @@
+"""OIDC sign-in. Sessions are refreshed with the provider while in use, so that changes to a user's access take effect."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
+
+import structlog
+from aiohttp import web
+from msgspec.structs import replace
+from yarl import URL
+
+from common.api import http
+from common.auth.oidc_groups import parse_group_mapping, role_for_groups
+from common.errors import Conflict, Forbidden, ShoalError, Unauthorized, Unavailable
+from common.identity.certificate import parse_pem_bundle
+from common.identity.tls import Peer
+from common.ids import object_id
+from common.model import Token, User, UserSpec
+from common.model.feature_gates import TOKENS
+from common.model.user import DASHBOARD, LOGIN
+from common.protocol import users_api
+from common.settings import Settings
+from manager.api.context import Context
+from manager.api.users import cluster_with_ca
+from manager.auth.ca.authority import issue_certificate
+from manager.auth.oidc.provider import OidcIdentity, OidcProvider
+from manager.state import user_credentials
+from manager.store.base import Change, Put, View
+from manager.validation.version_skew import check_managers_support
+
+MAX_CONCURRENT_REQUESTS = 8  # concurrent requests to the provider
+CERTIFICATE_LIFETIME = timedelta(days=30)  # within this time, a session lasts as long as it is used
+_USERNAME_PATTERN = re.compile(r"[a-z0-9][a-z0-9_.@+-]{0,99}")
+log = structlog.get_logger()
+
+
+class OidcApi:
+    def __init__(self, context: Context, settings: Settings) -> None:
+        self._context = context
+        self._provider = OidcProvider(settings) if settings.oidc_issuer else None
+        self._group_grants = [*map(parse_group_mapping, settings.oidc_groups)]
+        self._request_slots = asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
+
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.get(users_api.PROVIDER_PATH, self.get_provider),
+            web.post(users_api.PROVIDER_PATH, self.sign_in),
+            web.post(users_api.CREDENTIAL_USE_PATH, self.record_use),
+        ]
+
+    async def get_provider(self, _: web.Request) -> web.Response:
+        if self._provider is None:
+            return http.json_response(users_api.ProviderInfo())
+        name = URL(self._provider.issuer).host or ""
+        return http.json_response(users_api.ProviderInfo(await self._provider.authorization_url(), name))
+
+    async def sign_in(self, request: web.Request) -> web.Response:
+        asked = await http.read_json(request, users_api.SignInRequest)
+        if self._provider is None:
+            raise Unavailable("this manager knows no provider: its shoald has no --oidc-issuer")
+        check_managers_support(self._context.store.view(), TOKENS, "sign-in by a provider")
+        async with self._request_slots:
+            person = await self._provider.redeem_code(asked.code, asked.verifier, asked.redirect, asked.nonce)
+        user = self._resolve_user(self._context.store.view(), person, object_id())
+        made, answer = await self._issue_session(user, asked, person)
+
+        def build(view: View) -> tuple[Sequence[Change], None]:
+            known = self._resolve_user(view, person, user.id)
+            if known.id != user.id and asked.csr:
+                raise Conflict("the same user has signed in somewhere else for the first time, too: try again")
+            sealed = self._seal_refresh_token(known, person)
+            return [Put(user_credentials.with_session(known, replace(made, refresh=sealed), datetime.now(UTC)))], None
+
+        await self._context.transact(build)
+        log.info("signed in", user=user.spec.name, role=user.spec.role, by=made.kind)
+        return http.json_response(answer)
+
+    async def _issue_session(
+        self, user: User, asked: users_api.SignInRequest, person: OidcIdentity
+    ) -> tuple[Token, users_api.SignInResponse]:
+        now, token, certificate = datetime.now(UTC), "", ""
+        if asked.csr:
+            cluster = cluster_with_ca(self._context.store.view())
+            holder = Peer(user.id, users_api.USER_OU, cluster.id)
+            certificate = await issue_certificate(cluster, self._context.vault, asked.csr, holder, CERTIFICATE_LIFETIME)
+            digest = users_api.credential_digest(parse_pem_bundle(certificate)[0])
+        else:
+            token = users_api.new_token()
+            digest = users_api.credential_digest(token.encode())
+        kind = LOGIN if asked.csr else DASHBOARD
+        made = Token(digest=digest, until=now + user_credentials.SESSION_LIFETIME, used=now, kind=kind, created_at=now)
+        return made, users_api.SignInResponse(user.spec.name, token, certificate)
+
+    def _resolve_user(self, view: View, person: OidcIdentity, id: str) -> User:
+        """Return the user record as it should be after sign-in. `id` is used for a first-time user. Raises Forbidden, Conflict."""
+        assert self._provider is not None
+        rights = role_for_groups(self._group_grants, person.groups)
+        if rights is None:
+            listed = ", ".join(person.groups[:20]) or "none"
+            raise Forbidden(f"{person.name} may do nothing here: these groups have no role, by --oidc-groups: {listed}")
+        role, stacks = rights
+        for user in view.all(User):
+            if (user.issuer, user.subject) == (self._provider.issuer, person.subject):
+                return replace(user, spec=replace(user.spec, role=role, stacks=stacks))
+        name = person.name.lower()
+        if not _USERNAME_PATTERN.fullmatch(name):
+            raise Forbidden(f"{person.name!r} cannot be a user's name: choose another claim by --oidc-name-claim")
+        if view.find(User, "name", name):
+            raise Conflict(
+                f"{name} is the name of another user here: an admin can remove that one, or choose another --oidc-name-claim"
+            )
+        spec = UserSpec(name=name, role=role, stacks=stacks)
+        return User(id=id, spec=spec, issuer=self._provider.issuer, subject=person.subject)
+
+    def _seal_refresh_token(self, user: User, person: OidcIdentity) -> bytes:
+        return self._context.vault.seal(user.id, person.refresh.encode()) if person.refresh else b""
+
+    # -- session refresh
+
+    async def record_use(self, request: web.Request) -> web.Response:
+        """Record that credentials were used, and refresh their sessions.
+
+        Only the manager that commits the use contacts the provider, so each use causes one refresh.
+        """
+        used = await http.read_json(request, users_api.CredentialUseReport)
+
+        def build(view: View) -> tuple[Sequence[Change], list[tuple[User, Token]]]:
+            known = [(user, digests) for id, digests in used.shown.items() if (user := view.get(User, id))]
+            changed = [
+                (user, user_credentials.record_credential_use(user, digests, datetime.now(UTC)))
+                for user, digests in known
+            ]
+            to_renew = [
+                (after, one)
+                for before, after in changed
+                for one in after.tokens
+                if one.refresh and one not in before.tokens
+            ]
+            return [Put(after) for before, after in changed if after is not before], to_renew
+
+        found = await self._context.transact(build)
+        await asyncio.gather(*(self._refresh_session(user, one) for user, one in found))
+        return http.empty_response()
+
+    async def _refresh_session(self, user: User, session: Token) -> None:
+        """Refresh a session with the provider. The resulting role applies to all of the user's sessions."""
+        if self._provider is None or user.issuer != self._provider.issuer:
+            return
+        try:
+            refresh = self._context.vault.unseal(user.id, session.refresh).decode()
+            async with self._request_slots:
+                person = await self._provider.refresh_identity(refresh, user.subject)
+            await self._context.transact(
+                lambda view: (self._extend_session(view, user.id, session.digest, person), None)
+            )
+        except (Unauthorized, Forbidden) as error:
+            log.info("a session has ended", user=user.spec.name, reason=error.message)
+            everything = isinstance(error, Forbidden)
+            await self._context.transact(
+                lambda view: (_revoke_sessions(view, user.id, session.digest, everything), None)
+            )
+        except ShoalError as error:
+            log.warning("a user's session is not renewed", user=user.spec.name, reason=error.message)
+
+    def _extend_session(self, view: View, id: str, digest: bytes, person: OidcIdentity) -> list[Change]:
+        """Return the changes that extend a session and update the user's role. Raises Forbidden if the user no longer has a role."""
+        if view.get(User, id) is None:
+            return []
+        user, until = self._resolve_user(view, person, id), datetime.now(UTC) + user_credentials.SESSION_LIFETIME
+        sealed = self._seal_refresh_token(user, person)
+        tokens = [replace(one, until=until, refresh=sealed) if one.digest == digest else one for one in user.tokens]
+        return [Put(replace(user, tokens=tokens))]
+
+
+def _revoke_sessions(view: View, id: str, digest: bytes, everything: bool) -> list[Change]:
+    """Return the changes that revoke a session, or all of the user's sessions (`everything`) if the user no longer has a role."""
+    user = view.get(User, id)
+    if user is None:
+        return []
+    return [
+        Put(
+            replace(user, tokens=[])
+            if everything
+            else user_credentials.revoke_credential(user, digest, datetime.now(UTC))
+        )
+    ]

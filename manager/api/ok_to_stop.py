@@ -1,0 +1,127 @@
+"""Reports what would break while a node is offline. Each check in CHECKS is a pure function.
+
+The node itself counts its standalone containers (worker/api/tunnel/ok_to_stop.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from itertools import filterfalse
+
+from aiohttp import web
+
+from common.api import http
+from common.model import Node, RegistryContent, Service, Task, TaskState
+from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, WARNING, Finding, StopImpact
+from manager.api.cluster_checks import ClusterState
+from manager.api.context import Endpoints
+from manager.scheduling.scheduler.filters import FilterPipeline, is_schedulable, task_filters
+from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
+from manager.state.disruption import find_unhealthy_peer
+from manager.state.lookup import node_name, require_object, unique_node_name
+from manager.state.slots import is_job
+from manager.state.volumes import find_placement, has_replica, local_volume_names
+from manager.store.base import View
+
+Check = Callable[[ClusterState, Node], Iterable[Finding]]
+
+
+class OkToStopApi(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [web.get(f"{STOP_IMPACT_PATH}/{{id}}", self.show)]
+
+    async def show(self, request: web.Request) -> web.Response:
+        await self._context.store.barrier()
+        view = self._context.view
+        node = require_object(view, Node, request.match_info["id"])
+        known = ClusterState(view, votes=self._context.group.votes)
+        found = [finding for check in CHECKS for finding in check(known, node)]
+        return http.json_response(
+            StopImpact(node_id=node.id, node=node_name(node), state=node.status.state, findings=found)
+        )
+
+
+def check_quorum(known: ClusterState, node: Node) -> Iterator[Finding]:
+    managers = [other for other in known.view.all(Node) if other.manager_status is not None]
+    if node.manager_status is None:
+        return
+    left = sum(_is_reachable(other) for other in managers if other.id != node.id)
+    if left < (len(managers) // 2 + 1 if known.votes else 1):
+        text = f"without it, {left or 'none'} of {len(managers)} managers can be reached: nothing can be changed until it is back"
+        few = "`shoal node promote` nodes until there are 3 managers"
+        step = few if len(managers) < 3 else "bring the other managers back first: `shoal doctor`"
+        yield Finding(level=ERROR, topic="quorum", text=text, next=step)
+
+
+def _is_reachable(node: Node) -> bool:
+    return node.manager_status is not None and node.manager_status.reachability == "reachable"
+
+
+def check_services(known: ClusterState, node: Node) -> Iterator[Finding]:
+    """Report services that run only on this node, and jobs that would have to restart."""
+    view = known.view
+    running = {task.service_id: task for task in view.find(Task, "node", node.id) if _is_running(task)}
+    loads = NodeLoadCache().node_loads(view) if running else []
+    for id, task in running.items():
+        service = view.get(Service, id)
+        if service and (is_job(service) or not _runs_elsewhere(view, service, node)):
+            yield _service_finding(view, service, task, node, [load for load in loads if load.node.id != node.id])
+
+
+def check_ordered_services(known: ClusterState, node: Node) -> Iterator[Finding]:
+    """Report `one_by_one` services that already have an unhealthy replica: a database may not survive losing a second one."""
+    for task in filter(_is_running, known.view.find(Task, "node", node.id)):
+        service = known.view.get(Service, task.service_id)
+        if service and (other := find_unhealthy_peer(known.view, service, task.slot)):
+            name = service.spec.name
+            text = f"{name}.{task.slot} runs there, and {name}.{other.slot} is not healthy: both would be missing"
+            yield Finding(level=WARNING, topic="services", text=text, next=f"`shoal service ps {name}` says why")
+
+
+def _is_running(task: Task) -> bool:
+    return task.status.state is TaskState.RUNNING and task.desired_state.order <= TaskState.RUNNING.order
+
+
+def _runs_elsewhere(view: View, service: Service, node: Node) -> bool:
+    others = {task.node_id for task in view.find(Task, "service", service.id) if _is_running(task)} - {node.id}
+    return any(other.status.state == "ready" for id in others if (other := view.get(Node, id)))
+
+
+def _service_finding(view: View, service: Service, task: Task, node: Node, loads: list[NodeLoad]) -> Finding:
+    name, quiet = service.spec.name, "choose a moment when nobody needs it"
+    verdicts = FilterPipeline(task_filters(task, service.spec.task_template), filterfalse(is_schedulable, loads))
+    text = (
+        f"service {name} runs nowhere else" if not is_job(service) else f"job {name} runs there, and would begin again"
+    )
+    if volumes := sorted(_single_copy_volumes(view, service, task, node)):
+        text += f", and its data is only there: volume {', '.join(volumes)}"
+        step = f"{quiet}, or `shoal volume move {volumes[0]} NODE` before"
+    elif is_job(service):
+        step = f"wait until it is complete: `shoal service ps {name}`"
+    elif any(verdicts.fits(load) for load in loads if is_schedulable(load)):
+        step = f"`shoal node update --availability drain {unique_node_name(view, node)}` moves it"
+    else:
+        text += f", and no other node takes it: {verdicts.reason}" if loads else ""
+        step = quiet
+    return Finding(level=WARNING, topic="services", text=text, next=step)
+
+
+def _single_copy_volumes(view: View, service: Service, task: Task, node: Node) -> set[str]:
+    """Return the task's volumes that are not replicated and exist on no other node."""
+    names = local_volume_names(task, service.spec.task_template)
+    local = {name for name in names if not ((home := find_placement(view, name)) and has_replica(view, home))}
+    elsewhere = (other.description.volumes or () for other in view.all(Node) if other.id != node.id)
+    return local.intersection(node.description.volumes or local).difference(*elsewhere)
+
+
+def check_registry_blobs(known: ClusterState, node: Node) -> Iterator[Finding]:
+    """Report registry blobs that only this node stores."""
+    if known.view.count(Node) > 1 and (
+        alone := sum(content.holders == [node.id] for content in known.view.find(RegistryContent, "node", node.id))
+    ):
+        text = f"blobs of the cluster's registry that are only there: {alone}. Images that need them cannot be pulled"
+        step = "wait until others have them: `shoal registry df` shows which nodes wait"
+        yield Finding(level=WARNING, topic="registry", text=text, next=step)
+
+
+CHECKS: tuple[Check, ...] = (check_quorum, check_services, check_ordered_services, check_registry_blobs)

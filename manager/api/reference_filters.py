@@ -1,0 +1,90 @@
+"""Filters services by the secrets, configs, networks, volumes, published ports and images that they use."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable
+
+from common.api.filters import Filters
+from common.errors import InvalidArgument
+from common.model import Config, Network, Secret, Service
+from common.notation.ports import port_range
+from common.text.image_reference import parse_reference
+from manager.state.lookup import find_object
+from manager.state.specs import host_ports
+from manager.state.volumes import mounted_volume_names
+from manager.store.base import View
+from manager.store.indices import port_key
+from manager.validation.in_use import service_uses_file
+
+_Services = Iterable[Service]
+
+
+def matching_service_ids(view: View, filters: Filters) -> Collection[str] | None:
+    """Return the IDs of services that match at least one value of every such filter, or None if no such filter is set."""
+    found = [
+        {service.id for text in filters.values(name) for service in find(view, text)}
+        for name, find in FILTERS.items()
+        if name in filters
+    ]
+    return set.intersection(*found) if found else None
+
+
+def _filter_by_secret(view: View, text: str) -> _Services:
+    known = find_object(view, Secret, text)
+    return (
+        (s for s in view.find(Service, "held", known.id) if service_uses_file(view, s, "secret", known.id))
+        if known
+        else ()
+    )
+
+
+def _filter_by_config(view: View, text: str) -> _Services:
+    known = find_object(view, Config, text)
+    return (
+        (s for s in view.find(Service, "held", known.id) if service_uses_file(view, s, "config", known.id))
+        if known
+        else ()
+    )
+
+
+def _filter_by_network(view: View, text: str) -> _Services:
+    known = find_object(view, Network, text)
+    return view.find(Service, "network", known.id) if known else ()
+
+
+def _filter_by_volume(view: View, text: str) -> _Services:
+    return (service for service in view.all(Service) if text in mounted_volume_names(view, service))
+
+
+def _filter_by_port(view: View, text: str) -> _Services:
+    """Yield the services that publish a port such as "80", "80/udp" or "8000-8010"."""
+    numbers, _, protocol = text.partition("/")
+    try:
+        first, last = port_range(numbers, text)
+    except ValueError as error:
+        raise InvalidArgument(str(error)) from None
+    wanted = {f"{number}/{protocol or 'tcp'}" for number in range(first, last + 1)}
+    for service in view.all(Service):
+        if wanted.intersection(map(port_key, (*service.endpoint.ports, *host_ports(service.spec)))):
+            yield service
+
+
+def _filter_by_image(view: View, text: str) -> _Services:
+    """Yield the services whose image matches by digest or by tag ("latest" by default)."""
+    wanted = parse_reference(text).with_default_tag()
+    for service in view.all(Service):
+        container = service.spec.task_template.container_spec
+        if container and container.image:
+            has = parse_reference(container.image).with_default_tag()
+            if has.name == wanted.name and (has.digest == wanted.digest if wanted.digest else has.tag == wanted.tag):
+                yield service
+
+
+FILTERS: dict[str, Callable[[View, str], _Services]] = {
+    "secret": _filter_by_secret,
+    "config": _filter_by_config,
+    "network": _filter_by_network,
+    "volume": _filter_by_volume,
+    "publish": _filter_by_port,
+    "ancestor": _filter_by_image,
+}

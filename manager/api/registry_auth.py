@@ -1,0 +1,41 @@
+"""Stores the registry credentials that clients send with a service (--with-registry-auth).
+
+They are encrypted in the service record, sent to the nodes that run its tasks, and never returned by the API. They are handled in
+the form of the X-Registry-Auth header.
+"""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from common.errors import InvalidArgument
+from common.model import Service, ServiceSpec
+from manager.state.pull_credentials import credentials_after_update, normalize_auth_header, seal_service_credentials
+from manager.state.vault import Vault
+
+REGISTRY_AUTH_HEADER = "X-Registry-Auth"
+
+
+def credentials_for_create(vault: Vault, service_id: str, spec: ServiceSpec, request: web.Request) -> bytes:
+    """Return the encrypted credentials to store with a new service. Raises InvalidArgument."""
+    return seal_service_credentials(vault, service_id, _request_credentials(request, spec))
+
+
+def credentials_for_update(
+    vault: Vault, service: Service, spec: ServiceSpec, request: web.Request, *, back: bool = False
+) -> tuple[bytes, bytes]:
+    """Return the encrypted credentials for the updated service and for the spec that it would roll back to.
+
+    Credentials in the request take precedence. Otherwise they come from the spec that `registryAuthFrom` selects, or from the
+    previous spec on a rollback (`back`). Raises InvalidArgument.
+    """
+    text, source = _request_credentials(request, spec), request.query.get("registryAuthFrom", "")
+    if not text and source not in ("", "spec", "previous-spec"):
+        raise InvalidArgument(f"unsupported registryAuthFrom value {source!r}: it is spec or previous-spec")
+    if not text and source == "previous-spec" and service.previous_spec is None:
+        raise InvalidArgument(f"service {service.spec.name} does not have a previous spec")
+    return credentials_after_update(vault, service, text, back=back or source == "previous-spec")
+
+
+def _request_credentials(request: web.Request, spec: ServiceSpec) -> str:
+    return normalize_auth_header(request.headers.get(REGISTRY_AUTH_HEADER, ""), spec)

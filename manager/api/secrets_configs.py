@@ -1,0 +1,136 @@
+"""Secret and config endpoints. Only labels can be updated, and an object that a service uses cannot be removed.
+
+Secret data is stored encrypted and is never returned. Config data is included in responses.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Sequence
+from typing import Any, Generic, TypeVar
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from common.api import http
+from common.api.filters import Filters
+from common.errors import Conflict, InvalidArgument, VersionConflict
+from common.ids import object_id
+from common.model import Config, ConfigSpec, Secret, SecretSpec
+from manager.api import serializers
+from manager.api.context import Endpoints
+from manager.state.lookup import require_object
+from manager.store.base import Change, Delete, Put, View
+from manager.validation.confinement import check_stack_prefix
+from manager.validation.in_use import check_file_unused
+from manager.validation.secrets_configs import check_config, check_secret
+
+FILTERS = ("id", "label", "name", "names")
+F = TypeVar("F", Secret, Config)
+
+
+class _FileApi(Endpoints, Generic[F]):
+    """Handlers shared by secrets and configs. `what` is the singular name used in paths and messages."""
+
+    what: str
+    kind: type[F]
+    spec: type[SecretSpec | ConfigSpec]
+
+    def routes(self) -> list[web.RouteDef]:
+        path = f"/{self.what}s"
+        return [
+            web.get(path, self.list),
+            web.post(f"{path}/create", self.create),
+            web.get(f"{path}/{{id}}", self.inspect),
+            web.post(f"{path}/{{id}}/update", self.update),
+            web.delete(f"{path}/{{id}}", self.remove),
+        ]
+
+    async def list(self, request: web.Request) -> web.Response:
+        filters = Filters.parse(request.query.get("filters"), FILTERS)
+        found = [object for object in self._context.view.all(self.kind) if _matches_filters(object, filters)]
+        return http.json_response([_file_json(object) for object in found])
+
+    async def inspect(self, request: web.Request) -> web.Response:
+        return http.json_response(_file_json(require_object(self._context.view, self.kind, request.match_info["id"])))
+
+    async def create(self, request: web.Request) -> web.Response:
+        made = self._new_object(object_id(), await http.read_json(request, self.spec))
+
+        def build(view: View) -> tuple[Sequence[Change], None]:
+            name = made.spec.name
+            check_stack_prefix(view, self.kind, name)
+            if view.find(self.kind, "name", name.lower()):
+                text = f"name conflicts with an existing object: {self.what} {name} already exists"
+                raise Conflict(text, (self.what, name))
+            return [Put(made)], None
+
+        await self._context.transact(build)
+        return http.json_response({"ID": made.id}, 201)
+
+    async def update(self, request: web.Request) -> web.Response:
+        given = await http.read_json(request, self.spec)
+        seen = http.required_query_int(request, "version")
+
+        def build(view: View) -> tuple[Sequence[Change], None]:
+            known = require_object(view, self.kind, request.match_info["id"])
+            if known.version.index != seen:
+                raise VersionConflict("update out of sequence", (self.what, known.id))
+            if replace(given, labels=known.spec.labels, data=self._stored_data(known, given.data)) != known.spec:
+                raise InvalidArgument(
+                    f"only updates to Labels are allowed: nothing else of a {self.what} can be changed"
+                )
+            return [Put(replace(known, spec=replace(known.spec, labels=given.labels)))], None
+
+        return await self._commit_and_respond(build, 200)
+
+    async def remove(self, request: web.Request) -> web.Response:
+        def build(view: View) -> tuple[Sequence[Change], None]:
+            known = require_object(view, self.kind, request.match_info["id"])
+            check_file_unused(view, self.what, known.spec.name, known.id)
+            return [Delete(known)], None
+
+        return await self._commit_and_respond(build)
+
+    @abstractmethod
+    def _new_object(self, id: str, given: Any) -> F:
+        """Validate the spec and return a new object. Raises InvalidArgument."""
+
+    def _stored_data(self, known: F, data: bytes) -> bytes:
+        """Return `data` as it would be stored. An update may omit the data."""
+        return data or known.spec.data
+
+
+class SecretsApi(_FileApi[Secret]):
+    what, kind, spec = "secret", Secret, SecretSpec
+
+    def _new_object(self, id: str, given: SecretSpec) -> Secret:
+        check_secret(given)
+        return Secret(id=id, spec=replace(given, data=self._context.vault.seal(id, given.data)))
+
+    def _stored_data(self, known: Secret, data: bytes) -> bytes:
+        if data and data != self._context.vault.unseal_secret(known).spec.data:
+            raise InvalidArgument("only updates to Labels are allowed: the data of a secret cannot be changed")
+        return known.spec.data
+
+
+class ConfigsApi(_FileApi[Config]):
+    what, kind, spec = "config", Config, ConfigSpec
+
+    def _new_object(self, id: str, given: ConfigSpec) -> Config:
+        check_config(given)
+        return Config(id=id, spec=given)
+
+
+def _file_json(object: Secret | Config) -> dict[str, Any]:
+    spec = replace(object.spec, data=b"") if isinstance(object, Secret) else object.spec
+    return serializers.object_json(replace(object, spec=spec, pending_delete=False))
+
+
+def _matches_filters(object: Secret | Config, filters: Filters) -> bool:
+    return (
+        filters.matches_prefix("id", object.id)
+        and filters.matches_prefix("name", object.spec.name)
+        and filters.matches_exact("names", object.spec.name)
+        and filters.matches_labels(object.spec.labels)
+    )

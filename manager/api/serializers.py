@@ -1,0 +1,206 @@
+"""Converts model objects to the JSON of Docker API responses."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from common.model import EPOCH, ContainerSpec, Network, Node, Service, ServiceSpec, Task, TaskSpec
+from common.notation.rollouts import ROLLOUT_DEFAULTS
+from manager.api.task_messages import task_status_message
+from manager.scheduling.allocator.networks import VNI_OPTION
+from manager.state.specs import resolve_task
+from manager.store.base import View
+
+Json = dict[str, Any]
+
+
+def to_json(value: Any) -> Json:
+    found = msgspec.to_builtins(value)
+    assert isinstance(found, dict)
+    return found
+
+
+def object_json(object: Any) -> Json:
+    """Serialize an object unchanged, adding the fields that clients expect even when empty."""
+    raw = to_json(object)
+    raw.setdefault("Spec", {}).setdefault("Labels", {})
+    return raw
+
+
+def service_json(object: Service, *, defaults: bool = False, waits: str = "", urls: Sequence[str] = ()) -> Json:
+    """Serialize a service. `waits` is what its update is waiting for, and `urls` are the URLs of its routes."""
+    raw = to_json(replace(object, **{name: getattr(EMPTY_SERVICE, name) for name in _INTERNAL_SERVICE_FIELDS}))
+    if waits and "UpdateStatus" in raw:
+        raw["UpdateStatus"]["Message"] = waits
+    raw["Spec"] = service_spec_json(object.spec, defaults=defaults)
+    if object.previous_spec is not None:
+        raw["PreviousSpec"] = service_spec_json(object.previous_spec)
+    raw["Endpoint"] = _endpoint_json(raw.get("Endpoint", {}), object)
+    return {**raw, "URLs": urls} if urls else raw
+
+
+_INTERNAL_SERVICE_FIELDS = (
+    *("spec_version", "past_templates", "respecified_at", "scaled_at", "cleared", "followed"),
+    *("account", "previous_account", "pending_delete"),
+)
+
+
+def service_spec_json(spec: ServiceSpec, *, defaults: bool = False) -> Json:
+    raw = to_json(spec)
+    raw.setdefault("Labels", {})
+    raw["TaskTemplate"] = task_spec_json(spec.task_template, defaults=defaults)
+    raw.setdefault("Mode", {"Replicated": {"Replicas": 1}})
+    if defaults:
+        update = {**ROLLOUT_DEFAULTS, "MaxFailureRatio": 0}
+        raw.setdefault("UpdateConfig", update)
+        raw.setdefault("RollbackConfig", update)
+        raw.setdefault("EndpointSpec", {}).setdefault("Mode", "vip")
+    elif "EndpointSpec" in raw:
+        raw["EndpointSpec"].setdefault("Mode", "vip")
+    _set_port_defaults(raw.get("EndpointSpec", {}))
+    return raw
+
+
+def task_spec_json(spec: TaskSpec, *, defaults: bool = False) -> Json:
+    raw = to_json(spec)
+    raw.setdefault("ForceUpdate", 0)
+    raw.setdefault("Runtime", "container")
+    if defaults:
+        container = raw.setdefault("ContainerSpec", {})
+        container.setdefault("StopGracePeriod", 10 * 10**9)
+        container.setdefault("DNSConfig", {})
+        resources = raw.setdefault("Resources", {})
+        resources.setdefault("Limits", {})
+        resources.setdefault("Reservations", {})
+        policy = {"Condition": "any", "Delay": 5 * 10**9, "MaxAttempts": 0}
+        raw["RestartPolicy"] = policy | raw.get("RestartPolicy", {})
+        raw.setdefault("Placement", {})
+    elif "RestartPolicy" in raw:
+        raw["RestartPolicy"].setdefault("Condition", "any")
+    return raw
+
+
+# for tasks of a deleted service: clients expect a ContainerSpec
+_PLACEHOLDER_TASK_SPEC = TaskSpec(container_spec=ContainerSpec())
+
+
+def task_json(view: View, object: Task) -> Json:
+    """Serialize a task with its spec and networks, as in GET /tasks/{id}."""
+    full = resolve_task(view, object)
+    attachments = [_attachment_json(view, attachment) for attachment in full.networks_attachments]
+    raw = to_json(
+        replace(
+            full,
+            networks_attachments=(),
+            endpoint_ports=(),
+            restarts=(),
+            tries=0,
+            settled_at=None,
+            replaces="",
+            spec=None,
+        )
+    )
+    raw.pop("SpecVersion", None)
+    raw["Spec"] = task_spec_json(full.spec or _PLACEHOLDER_TASK_SPEC)
+    if object.job_iteration is not None and object.slot:
+        raw["Slot"] = object.slot - 1  # clients number a job's slots from 0
+    raw.setdefault("Labels", {})
+    raw["DesiredState"] = object.desired_state.value
+    raw["Status"] = _task_status_json(view, object)
+    if attachments:
+        raw["NetworksAttachments"] = attachments
+    if object.assigned_generic_resources:
+        raw["GenericResources"] = raw.pop("AssignedGenericResources")
+    return raw
+
+
+def node_json(object: Node, trouble: str = "") -> Json:
+    """Serialize a node. `trouble` is appended to its status message."""
+    inner = {"instance": "", "manages": False, "demoted_at": EPOCH, "certified_until": EPOCH, "respecified_at": 0}
+    raw = to_json(replace(object, guests=[], attachments=[], **inner))
+    raw["Spec"] = to_json(object.spec)
+    if not object.spec.name:
+        raw["Spec"].pop("Name", None)
+    raw["Description"] = _description_json(raw.get("Description", {}))
+    raw["Status"] = {"State": object.status.state} | raw.get("Status", {})
+    if message := "; ".join(filter(None, (object.status.message, trouble))):
+        raw["Status"]["Message"] = message
+    return raw
+
+
+def _description_json(raw: Json) -> Json:
+    raw.setdefault("Hostname", "")
+    raw.setdefault("Platform", {})
+    raw.setdefault("Resources", {})
+    raw.setdefault("Engine", {})
+    for name in ("KnownKeys", "Volumes", "VolumeStacks", "VolumeMarks", "Room"):
+        raw.pop(name, None)
+    return raw
+
+
+def _task_status_json(view: View, task: Task) -> Json:
+    raw = to_json(replace(task.status, err=task_status_message(view, task), healthy=True, up_since=None))
+    raw.setdefault("State", task.status.state.value)
+    raw.setdefault("Timestamp", msgspec.to_builtins(task.created_at))
+    ports = raw.setdefault("PortStatus", {})
+    _set_port_defaults(ports)
+    return raw
+
+
+def _attachment_json(view: View, attachment: Any) -> Json:
+    raw: Json = {"Addresses": attachment.addresses}
+    if attachment.network is not None:
+        raw["Network"] = swarm_network_json(attachment.network)
+    if attachment.driver_opts:
+        raw["DriverOpts"] = attachment.driver_opts
+    return raw
+
+
+def swarm_network_json(network: Network) -> Json:
+    """Serialize a network in the Swarm format used inside tasks, which differs from GET /networks."""
+    spec: Json = {"Name": network.spec.name, "Labels": network.spec.labels, "Scope": "swarm"}
+    spec["DriverConfiguration"] = {"Name": network.spec.driver}
+    for name in ("internal", "attachable", "ingress"):
+        if getattr(network.spec, name):
+            spec[name.capitalize()] = True
+    return {
+        "ID": network.id,
+        "Version": {"Index": network.version.index},
+        "CreatedAt": msgspec.to_builtins(network.created_at),
+        "UpdatedAt": msgspec.to_builtins(network.updated_at),
+        "Spec": spec,
+        "DriverState": {
+            "Name": network.spec.driver,
+            **({"Options": {VNI_OPTION: str(network.vni)}} if network.vni else {}),
+        },
+        "IPAMOptions": {
+            "Driver": {"Name": "default"},
+            "Configs": [{"Subnet": pool.subnet, "Gateway": pool.gateway} for pool in network.ipam.config],
+        },
+    }
+
+
+def _endpoint_json(raw: Json, object: Service) -> Json:
+    spec = raw.get("Spec", {})
+    spec.setdefault("Mode", "vip")
+    _set_port_defaults(spec)
+    _set_port_defaults(raw)
+    if not object.endpoint.virtual_ips:
+        raw.pop("VirtualIPs", None)
+    if not object.endpoint.ports:
+        raw.pop("Ports", None)
+    return raw | {"Spec": spec}
+
+
+def _set_port_defaults(raw: Json) -> None:
+    """Fill in the default protocol and publish mode, which clients assume are present."""
+    for port in raw.get("Ports", ()):
+        port.setdefault("Protocol", "tcp")
+        port.setdefault("PublishMode", "ingress")
+
+
+EMPTY_SERVICE = Service(id="", spec=ServiceSpec())

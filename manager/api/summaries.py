@@ -1,0 +1,199 @@
+"""Compact summaries of nodes, services, tasks and stacks for dashboards, which may display 10,000 tasks.
+
+Times are Unix seconds. Strings come from users and must not be rendered as markup.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+import msgspec
+
+from common.compose.names import STACK_LABEL
+from common.model import Node, PortConfig, Revision, Service, Stack, Task, TaskState
+from common.model.task import RESTARTING_MESSAGE
+from manager.api.web import service_urls
+from manager.state.canary import awaits_approval
+from manager.state.health import ServiceHealth, assess_health
+from manager.state.lookup import node_name
+from manager.state.slots import desired_replicas, service_mode_name
+from manager.store.base import View
+
+
+class Summary(msgspec.Struct, frozen=True, gc=False):
+    """Base class for summaries."""
+
+
+class NodeSummary(Summary, frozen=True, gc=False):
+    """A node summary. `cpus` is in cores, `memory` is in bytes, and `reason` adds detail to the state."""
+
+    id: str
+    name: str
+    role: str
+    leader: bool
+    state: str
+    availability: str
+    address: str
+    cpus: float
+    memory: int
+    version: str
+    reason: str
+
+
+class UpdateSummary(Summary, frozen=True, gc=False):
+    state: str
+    message: str
+
+
+class CanarySummary(Summary, frozen=True, gc=False):
+    """An update that has reached only its canary tasks. `asked` is true if it is waiting for approval."""
+
+    since: int
+    asked: bool
+
+
+class ServiceSummary(Summary, frozen=True, gc=False):
+    """A service summary.
+
+    `wanted` is the desired number of concurrent tasks, or None in global modes. `stopped` is true if the service was stopped.
+    `follows` describes autoscaling, or is "" without it. `version` is the spec version that all tasks should have. `next` is the
+    time of a job's next scheduled run, or 0.
+    """
+
+    id: str
+    name: str
+    stack: str
+    mode: str
+    wanted: int | None
+    image: str
+    ports: list[str]
+    urls: list[str]
+    update: UpdateSummary | None
+    created: int
+    updated: int
+    health: ServiceHealth
+    stopped: bool
+    follows: str
+    version: int
+    trial: CanarySummary | None
+    next: int
+
+
+class TaskSummary(Summary, frozen=True, gc=False):
+    """A task summary.
+
+    `slot` is 0 for global services. `since` is when the task entered its state. `healthy` is None unless the task is running and
+    not restarting.
+    """
+
+    id: str
+    service: str
+    slot: int
+    node: str
+    state: str
+    desired: str
+    created: int
+    since: int
+    error: str
+    container: str
+    healthy: bool | None
+    version: int
+
+
+class StackSummary(Summary, frozen=True, gc=False):
+    """A stack summary. `revision` is 0 if the stack has no revisions."""
+
+    name: str
+    revision: int
+    by: str
+    at: int
+
+
+def summarize_node(node: Node, trouble: str = "") -> NodeSummary:
+    resources, manager = node.description.resources, node.manager_status
+    return NodeSummary(
+        id=node.id,
+        name=node_name(node),
+        role=node.spec.role,
+        leader=manager is not None and manager.leader,
+        state=node.status.state,
+        availability=node.spec.availability,
+        address=node.status.addr,
+        cpus=resources.nano_cpus / 1e9,
+        memory=resources.memory_bytes,
+        version=node.description.engine.engine_version.rpartition("+shoal.")[2],
+        reason="; ".join(filter(None, (node.status.message, trouble))),
+    )
+
+
+def summarize_service(view: View, service: Service) -> ServiceSummary:
+    spec, update = service.spec, service.update_status
+    container = spec.task_template.container_spec
+    return ServiceSummary(
+        id=service.id,
+        name=spec.name,
+        stack=stack_name_of(service),
+        mode=service_mode_name(service),
+        wanted=desired_replicas(spec.mode),
+        image=container.image if container else "",
+        ports=[_format_port(port) for port in service.endpoint.ports],
+        urls=service_urls(view, service),
+        update=UpdateSummary(update.state, update.message) if update else None,
+        created=_unix_seconds(service.created_at),
+        updated=_unix_seconds(service.updated_at),
+        health=assess_health(view, service),
+        stopped=service.stopped,
+        follows=_describe_autoscaling(service),
+        version=service.spec_version.index,
+        trial=CanarySummary(_unix_seconds(service.trial.since), awaits_approval(service)) if service.trial else None,
+        next=_unix_seconds(service.job_status.next_run) if service.job_status and service.job_status.next_run else 0,
+    )
+
+
+def _describe_autoscaling(service: Service) -> str:
+    rule, last = service.spec.autoscale, service.scaling
+    if rule is None:
+        return ""
+    why = last.trouble or last.why if last else ""
+    return f"{rule.min} to {rule.max} tasks{f' ({why})' if why else ''}"
+
+
+def summarize_task(task: Task, note: str = "") -> TaskSummary:
+    """Summarize a task. `note` is its error or other status message."""
+    status = task.status
+    return TaskSummary(
+        id=task.id,
+        service=task.service_id,
+        slot=task.slot,
+        node=task.node_id,
+        state=status.state.value,
+        desired=task.desired_state.value,
+        created=_unix_seconds(task.created_at),
+        since=_unix_seconds(max(status.timestamp, task.created_at)),
+        error=note,
+        container=status.container_status.container_id if status.container_status else "",
+        healthy=status.healthy if status.state is TaskState.RUNNING and status.message != RESTARTING_MESSAGE else None,
+        version=task.spec_version.index,
+    )
+
+
+def summarize_stack(view: View, name: str) -> StackSummary | None:
+    """Summarize a stack, or return None if it does not exist."""
+    found = next(iter(view.find(Stack, "name", name)), None)
+    if found is None and not view.size(Service, "stack", name):
+        return None
+    present = found.current_revision if found else Revision(number=0)
+    return StackSummary(name, present.number, present.by, _unix_seconds(present.at))
+
+
+def stack_name_of(service: Service) -> str:
+    return service.spec.labels.get(STACK_LABEL, "")
+
+
+def _format_port(port: PortConfig) -> str:
+    published = f"{port.published_port}:" if port.published_port else ""
+    return f"{published}{port.target_port}/{port.protocol}"
+
+
+def _unix_seconds(moment: datetime) -> int:
+    return max(int(moment.timestamp()), 0)

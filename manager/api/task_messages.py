@@ -1,0 +1,58 @@
+"""Builds the status message of a task: its error, its next retry, what it is waiting for, or a port conflict on its node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from common.model import Node, Service, Task, TaskState, Version
+from manager.loops.restart_backoff import is_held, restart_due_at
+from manager.state.disruption import describe_peer_wait, find_disruption_blocker
+from manager.state.health import describe_service_wait, previous_task_error
+from manager.state.port_conflicts import describe_port_conflict
+from manager.store.base import View
+
+
+def start_wait_reason(view: View, service_id: str, version: Version) -> str:
+    """Return what tasks of this spec version are waiting for before they can start, or ""."""
+    service = view.get(Service, service_id)
+    return describe_service_wait(view, service) if service and version == service.spec_version else ""
+
+
+def task_status_message(view: View, task: Task, waits: Callable[..., str] = start_wait_reason) -> str:
+    """Return the error reported by the node, or else the most relevant message. Pass a cached `waits` when handling many tasks."""
+    needed = waits(view, task.service_id, task.spec_version) if is_held(task) else ""
+    return (
+        task.status.err
+        or _retry_message(view, task)
+        or needed
+        or _stop_wait_message(view, task)
+        or _port_conflict_message(view, task)
+    )
+
+
+def _retry_message(view: View, task: Task) -> str:
+    """Describe the previous failure and the retry time of a task in restart backoff, or return ""."""
+    service = view.get(Service, task.service_id) if is_held(task) and task.tries else None
+    if service is None or (at := restart_due_at(service, task, view.now)) is None:
+        return ""
+    why = previous_task_error(view, task)
+    return f"{why}; next try at {at:%H:%M:%S} UTC" if why else ""
+
+
+def _stop_wait_message(view: View, task: Task) -> str:
+    """Describe what an outdated task, or one on a drained node, is waiting for before it stops."""
+    service = view.get(Service, task.service_id) if task.status.state is TaskState.RUNNING else None
+    other = find_disruption_blocker(view, service, task) if service else None
+    return describe_peer_wait(view, service, other) if service and other else ""
+
+
+def _port_conflict_message(view: View, task: Task) -> str:
+    """Describe the service's ingress ports that another process holds on a running task's node, or return ""."""
+    node = view.get(Node, task.node_id) if task.status.state is TaskState.RUNNING else None
+    if node is None or not node.description.taken_ports:
+        return ""
+    service = view.get(Service, task.service_id)
+    ports = service.endpoint.ports if service else []
+    ours = {f"{port.published_port}/{port.protocol}" for port in ports if port.publish_mode == "ingress"}
+    found = sorted(ours.intersection(node.description.taken_ports))
+    return describe_port_conflict(view, node, found) if found else ""

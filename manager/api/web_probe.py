@@ -1,0 +1,111 @@
+"""Probes whether an address reaches this cluster's proxies, which respond with a marker unique to the cluster.
+
+A router or load balancer in front of the nodes passes the probe if it forwards to them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import ssl
+from collections.abc import Mapping, Sequence
+from ipaddress import ip_address, ip_network
+from typing import NamedTuple
+
+from common.model import Cluster, Node, WebConfig
+from common.net import tls_trust
+from common.net.error_messages import describe_request_error
+from common.version import VERSION
+from common.web.service_routes import CLUSTER_PROBE_PATH
+from manager.dispatcher.proxy_config import cluster_marker
+from manager.state.lookup import node_name
+from manager.store.base import View
+
+HTTP_PORT, HTTPS_PORT = 80, 443
+PROBE_TIMEOUT = 4.0  # seconds per probe
+_PROBE_REQUEST = (
+    f"GET {CLUSTER_PROBE_PATH} HTTP/1.1\r\nHost: {{}}\r\nUser-Agent: shoal/{VERSION}\r\nConnection: close\r\n\r\n"
+)
+_MAX_RESPONSE_BYTES = 16384
+
+
+class ProxyProber(NamedTuple):
+    """Probes addresses for the cluster's marker, `mark`.
+
+    `nodes` maps node addresses to names. `trusted` lists the networks from which connections must send a PROXY protocol header.
+    """
+
+    mark: str
+    nodes: Mapping[str, str]
+    trusted: Sequence[str] = ()
+
+    @classmethod
+    def from_view(cls, view: View) -> ProxyProber:
+        config = next((cluster.web for cluster in view.all(Cluster)), WebConfig())
+        there = (node for node in view.all(Node) if node.status.state != "down" and node.status.addr)
+        nodes = {node.status.addr: node_name(node) for node in there}
+        return cls(cluster_marker(view), nodes, config.trusted if config.proxy_protocol else ())
+
+    async def probe(self, place: str, host: str, port: int = HTTP_PORT) -> str:
+        """Request `host` from the address `place`. Return "" if one of the cluster's proxies responds, or else an error message."""
+        try:
+            async with asyncio.timeout(PROBE_TIMEOUT):
+                said = await self._fetch_response(place, host, port)
+        except OSError as error:
+            if error.errno == errno.ENETUNREACH:  # this host may lack IPv6 while clients have it
+                return ""
+            return _connect_error_message(port, error)
+        if self.mark in said:
+            return ""
+        if port == HTTP_PORT and f"location: https://{host}/" in said.lower():
+            return await self.probe(place, host, HTTPS_PORT)
+        return f"another server answers at port {port}"
+
+    async def probe_node_ports(self, place: str) -> list[str]:
+        """Return an error message for each of a node's proxy ports that fails the probe."""
+        try:
+            async with asyncio.timeout(PROBE_TIMEOUT):
+                _, writer = await asyncio.open_connection(place, HTTPS_PORT)
+            writer.transport.abort()
+            secure = ""
+        except OSError as error:
+            secure = _connect_error_message(HTTPS_PORT, error)
+        return [why for why in (await self.probe(place, place), secure) if why]
+
+    async def _fetch_response(self, place: str, host: str, port: int) -> str:
+        tls = _unverified_tls_context() if port == HTTPS_PORT else None
+        reader, writer = await asyncio.open_connection(place, port, ssl=tls, server_hostname=host if tls else None)
+        try:
+            if place in self.nodes and self._needs_proxy_header(writer.get_extra_info("sockname")[0]):
+                writer.write(b"PROXY UNKNOWN\r\n")
+            writer.write(_PROBE_REQUEST.format(f"[{host}]" if ":" in host else host).encode())
+            said = b""
+            while (
+                self.mark.encode() not in said
+                and len(said) < _MAX_RESPONSE_BYTES
+                and (more := await reader.read(_MAX_RESPONSE_BYTES))
+            ):
+                said += more
+            return said.decode(errors="replace")
+        finally:
+            writer.transport.abort()
+
+    def _needs_proxy_header(self, source: str) -> bool:
+        return any(ip_address(source) in ip_network(network, strict=False) for network in self.trusted)
+
+
+def _connect_error_message(port: int, error: OSError) -> str:
+    why = (
+        os.strerror(error.errno)
+        if error.errno and not isinstance(error, ssl.SSLError)
+        else describe_request_error(error)
+    )
+    return f"nothing answers at port {port} ({why})"
+
+
+def _unverified_tls_context() -> ssl.SSLContext:
+    """Return a TLS context that skips verification, because the route may have no certificate yet."""
+    context = tls_trust.create_client_context()
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return context

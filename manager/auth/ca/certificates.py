@@ -1,0 +1,137 @@
+"""Signs and inspects node certificates. Only the public key of a CSR is used. Import this module lazily.
+
+A node certificate has the node ID as CN, the role as OU and the cluster ID as O, and is valid for both server and client
+authentication. User and API certificates have roles that no node has. A user's is client-only, so that no server can present it,
+and an API's is server-only.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
+
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from common.errors import Forbidden, InvalidArgument
+from common.identity.tls import Peer
+from common.identity.x509_utils import (
+    BACKDATE,
+    certificate_builder,
+    is_ca,
+    is_issued_by,
+    load_certificate,
+    load_certificates,
+    load_private_key,
+    public_key,
+    public_key_to_der,
+    sign_certificate,
+)
+from common.protocol.users_api import SERVER_OU, USER_OU
+
+_SERVER, _CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
+_KEY_USAGE_BY_ROLE = {USER_OU: [_CLIENT], SERVER_OU: [_SERVER]}
+_ROLE_PREFIX = "shoal-"  # precedes the role in the OU and in hostnames
+_SUBJECT_OIDS = (NameOID.COMMON_NAME, NameOID.ORGANIZATIONAL_UNIT_NAME, NameOID.ORGANIZATION_NAME)
+
+
+def sign_csr(csr: str, node: Peer, life: timedelta, root: str, key: str, names: Sequence[str] = ()) -> str:
+    """Sign a certificate for the CSR's key, valid for `life` or until `root` expires. Raises InvalidArgument.
+
+    `names` are additional DNS names or IP addresses.
+    """
+    authority, now = load_certificate(root), datetime.now(UTC)
+    begin = max(now - BACKDATE, authority.not_valid_before_utc)
+    end = min(now + life, authority.not_valid_after_utc)
+    usage = x509.ExtendedKeyUsage(_KEY_USAGE_BY_ROLE.get(node.role, [_SERVER, _CLIENT]))
+    alternatives = x509.SubjectAlternativeName([_general_name(name) for name in (*host_names(node), *names)])
+    builder = certificate_builder(_subject(node), csr_key(csr), (begin, end), issuer=authority)
+    return sign_certificate(
+        builder.add_extension(usage, critical=False).add_extension(alternatives, critical=False), load_private_key(key)
+    )
+
+
+def _general_name(name: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ip_address(name))
+    except ValueError:
+        return x509.DNSName(name)
+
+
+def role_unit_name(role: str) -> str:
+    """Return the OU for a role, which is also a DNS name in that role's certificates."""
+    return _ROLE_PREFIX + role
+
+
+def host_names(node: Peer) -> list[str]:
+    return [role_unit_name(node.role), node.node_id]
+
+
+def csr_key(csr: str) -> ec.EllipticCurvePublicKey:
+    """Verify the CSR's signature and return its public key. Raises InvalidArgument."""
+    try:
+        request = x509.load_pem_x509_csr(csr.encode())
+        valid, key = request.is_signature_valid, request.public_key()
+    except ValueError:
+        raise InvalidArgument(
+            "invalid certificate request: a PEM text with BEGIN CERTIFICATE REQUEST is needed"
+        ) from None
+    if not valid:
+        raise InvalidArgument("invalid certificate request: it is not signed by the key it asks for")
+    if not isinstance(key, ec.EllipticCurvePublicKey) or key.key_size < 256:
+        raise InvalidArgument("invalid certificate request: an ECDSA key of 256 bits or more is needed")
+    return key
+
+
+def matches_csr(chain: str, csr: str) -> bool:
+    """Return whether the leaf certificate is for the CSR's key."""
+    return public_key_to_der(public_key(load_certificate(chain))) == public_key_to_der(csr_key(csr))
+
+
+def allows_server_auth(chain: str) -> bool:
+    """Return whether the leaf certificate permits server authentication, which includes having no extended key usage."""
+    try:
+        return _SERVER in load_certificate(chain).extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+    except x509.ExtensionNotFound:
+        return True
+
+
+def has_exact_names(chain: str, names: Iterable[str]) -> bool:
+    """Return whether the leaf certificate's subject alternative names are exactly `names`."""
+    try:
+        found = load_certificate(chain).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except x509.ExtensionNotFound:
+        return False
+    return {str(name.value).lower() for name in found} == {str(_general_name(name).value).lower() for name in names}
+
+
+def is_usable_leaf(chain: str) -> bool:
+    """Return whether the leaf certificate is unexpired and is not a CA."""
+    found = load_certificate(chain)
+    return found.not_valid_after_utc > datetime.now(UTC) and not is_ca(found)
+
+
+def certificate_identity(chain: str) -> Peer:
+    """Return the identity in the leaf certificate's subject, as a TLS handshake reads it but unverified. Raises InvalidArgument."""
+    subject = load_certificate(chain).subject
+    texts = [[str(part.value) for part in subject.get_attributes_for_oid(kind)] or [""] for kind in _SUBJECT_OIDS]
+    return Peer(texts[0][-1], texts[1][-1].removeprefix(_ROLE_PREFIX), texts[2][-1])
+
+
+def check_chain(chain: str, roots: str) -> None:
+    """Verify that the leaf certificate chains to one of `roots`, ignoring validity periods. Raises Forbidden or InvalidArgument."""
+    present, *above = load_certificates(chain)
+    trusted = load_certificates(roots)
+    while not any(is_issued_by(present, root) for root in trusted):
+        step = next((other for other in above if is_issued_by(present, other)), None)
+        if step is None:
+            raise Forbidden("the certificate does not come from this cluster's root")
+        above.remove(step)
+        present = step
+
+
+def _subject(node: Peer) -> x509.Name:
+    texts = (node.node_id, role_unit_name(node.role), node.cluster_id)
+    return x509.Name([x509.NameAttribute(kind, text) for kind, text in zip(_SUBJECT_OIDS, texts, strict=True)])

@@ -1,0 +1,111 @@
+"""Requests certificates from an external CA that speaks the cfssl protocol, over TLS pinned to its root certificate.
+
+Each request is one JSON POST. The response is untrusted, so its key, names and chain are all verified.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import aiohttp
+import msgspec
+
+from common.api.http import read_bounded
+from common.errors import ShoalError, Unavailable
+from common.identity.tls import Peer, pinned_context
+from common.model.node import ExternalCA
+from common.net.error_messages import describe_request_error
+from common.protocol.users_api import USER_OU
+
+REQUEST_TIMEOUT = 10.0  # seconds
+MAX_RESPONSE_BYTES = 1 << 20
+CLIENT_PROFILE = "client"
+
+
+class _SignResult(msgspec.Struct):
+    certificate: str = ""
+
+
+class _SignError(msgspec.Struct):
+    code: int = 0
+    message: str = ""
+
+
+class _SignResponse(msgspec.Struct):
+    success: bool = False
+    result: _SignResult | None = None
+    errors: list[_SignError] | None = None
+
+
+async def sign_with_external_ca(
+    authorities: Sequence[ExternalCA], root: str, csr: str, node: Peer, names: Sequence[str] = ()
+) -> str:
+    """Return the PEM certificate from the first CA that signs the CSR. Raises Unavailable with the error of every CA."""
+    reasons = []
+    for authority in authorities:
+        try:
+            chain = await _post_sign_request(authority, root, encode_sign_request(csr, node, names))
+            _verify_issued_certificate(chain, root, csr, node, names)
+            return chain
+        except (aiohttp.ClientError, OSError, TimeoutError, msgspec.DecodeError) as error:
+            reasons.append(f"{authority.url}: {describe_request_error(error)}")
+        except ShoalError as error:
+            reasons.append(f"{authority.url}: {error.message}")
+    raise Unavailable(f"no external CA signed the certificate of node {node.node_id}: {'; '.join(reasons)}")
+
+
+def encode_sign_request(csr: str, node: Peer, names: Sequence[str] = ()) -> bytes:
+    """Encode a cfssl sign request. User certificates request `CLIENT_PROFILE`; a server without it uses its default profile."""
+    from manager.auth.ca.certificates import host_names, role_unit_name
+
+    subject = {"CN": node.node_id, "names": [{"O": node.cluster_id, "OU": role_unit_name(node.role)}]}
+    order = {"certificate_request": csr, "subject": subject, "hosts": [*host_names(node), *names]}
+    return msgspec.json.encode(order | ({"profile": CLIENT_PROFILE} if node.role == USER_OU else {}))
+
+
+async def _post_sign_request(authority: ExternalCA, root: str, data: bytes) -> str:
+    connector = aiohttp.TCPConnector(ssl=pinned_context(authority.ca_cert or root))
+    timeout, headers = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT), {"Content-Type": "application/json"}
+    async with (
+        aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
+        session.post(authority.url, data=data, headers=headers, allow_redirects=False) as response,
+    ):
+        answer = msgspec.json.decode(
+            await read_bounded(response.content, MAX_RESPONSE_BYTES, "its answer"), type=_SignResponse
+        )
+    if not answer.success or answer.result is None:
+        raise Unavailable("; ".join(error.message for error in answer.errors or []) or f"status {response.status}")
+    return answer.result.certificate.strip() + "\n"
+
+
+def _verify_issued_certificate(chain: str, root: str, csr: str, node: Peer, names: Sequence[str]) -> None:
+    from manager.auth.ca.certificates import (
+        allows_server_auth,
+        certificate_identity,
+        check_chain,
+        has_exact_names,
+        host_names,
+        is_usable_leaf,
+        matches_csr,
+    )
+
+    if not matches_csr(chain, csr):
+        raise Unavailable("its certificate is for another key")
+    if certificate_identity(chain) != node:
+        raise Unavailable(
+            f"its certificate is for {certificate_identity(chain)}, not {node}: the external CA must sign the subject that it is given"
+        )
+    if not has_exact_names(chain, asked := [*host_names(node), *names]):
+        raise Unavailable(
+            f"its certificate is not for the host names {', '.join(asked)} alone: the external CA must sign those that it is given"
+        )
+    if not is_usable_leaf(chain):
+        raise Unavailable(
+            "its certificate has ended already, or is a CA's: the external CA must sign nodes' certificates"
+        )
+    if node.role == USER_OU and allows_server_auth(chain):
+        raise Unavailable(
+            f"its certificate is for servers too, which a user's must not be: give the external CA a profile {CLIENT_PROFILE!r} with the "
+            'usage "client auth" alone, or use --token'
+        )
+    check_chain(chain, root)

@@ -1,0 +1,211 @@
+"""Calls the configured OpenID Connect provider to build sign-in URLs and identify users."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from base64 import b64encode
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from urllib.parse import quote_plus
+
+import aiohttp
+import msgspec
+from yarl import URL
+
+from common.api import http
+from common.errors import ShoalError, Unauthorized, Unavailable
+from common.fs.textfiles import read_text
+from common.masking import sanitize_line
+from common.net import tls_trust
+from common.settings import Settings
+from common.web.origin_checks import is_loopback
+from manager.auth.oidc import idtoken
+
+if TYPE_CHECKING:
+    from jwt import PyJWKSet
+
+REQUEST_TIMEOUT = 10.0  # seconds
+CACHE_TTL = 3600.0  # seconds to cache the discovery document and keys
+KEY_REFETCH_INTERVAL = 30.0  # minimum seconds between key fetches for an unknown key ID
+_MAX_RESPONSE_BYTES = 1 << 20
+_MAX_ERROR_LENGTH = 200  # characters
+T = TypeVar("T")
+_SCOPES = ("openid", "profile", "email", "groups", "offline_access")
+
+
+class DiscoveryDocument(msgspec.Struct, frozen=True):
+    """Holds the fields used from the provider's discovery document (OpenID Connect Discovery, section 3)."""
+
+    issuer: str
+    authorization_endpoint: str
+    token_endpoint: str
+    jwks_uri: str
+    userinfo_endpoint: str = ""
+    scopes_supported: tuple[str, ...] = ("openid", "profile", "email")
+    token_endpoint_auth_methods_supported: tuple[str, ...] = ("client_secret_basic",)
+
+
+class _TokenResponse(msgspec.Struct, frozen=True):
+    access_token: str = ""
+    id_token: str = ""
+    refresh_token: str = ""
+
+
+class OidcIdentity(NamedTuple):
+    """Identifies a signed-in user. `refresh` is the refresh token, or "" if the provider issued none."""
+
+    subject: str
+    name: str
+    groups: list[str]
+    refresh: str
+
+
+class OidcProvider:
+    """Calls the provider at `settings.oidc_issuer`, which must be set."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self.issuer = settings.oidc_issuer
+        self._lock = asyncio.Lock()
+        self._discovery: DiscoveryDocument | None = None
+        self._keys: PyJWKSet | None = None
+        self._discovery_fetched_at = self._keys_fetched_at = 0.0  # monotonic time
+
+    async def authorization_url(self) -> str:
+        """Return the sign-in URL, to which the caller adds the per-request parameters. Raises Unavailable."""
+        known = await self._get_discovery()
+        scopes = self._settings.oidc_scopes or [name for name in _SCOPES if name in known.scopes_supported]
+        scope = " ".join(dict.fromkeys(["openid", *scopes]))
+        about = {"response_type": "code", "client_id": self._settings.oidc_client, "scope": scope}
+        return str(URL(known.authorization_endpoint).update_query(about))
+
+    async def redeem_code(self, code: str, verifier: str, redirect: str, nonce: str) -> OidcIdentity:
+        """Exchange an authorization code for the user's identity. Raises Unauthorized or Unavailable."""
+        tokens = await self._request_tokens(
+            grant_type="authorization_code", code=code, code_verifier=verifier, redirect_uri=redirect
+        )
+        if not tokens.id_token:
+            raise Unauthorized("the provider gave no ID token: its client has to be one for OpenID Connect")
+        return await self._build_identity(tokens, await self._verify_claims(tokens.id_token, nonce))
+
+    async def refresh_identity(self, refresh: str, subject: str) -> OidcIdentity:
+        """Fetch a user's current identity with a refresh token. Raises Unauthorized if the provider rejects it, or Unavailable."""
+        tokens = await self._request_tokens(grant_type="refresh_token", refresh_token=refresh)
+        found = await self._verify_claims(tokens.id_token) if tokens.id_token else {"sub": subject}
+        if found["sub"] != subject:
+            raise Unauthorized("the provider's token is about somebody else")
+        person = await self._build_identity(tokens, found)
+        return person if person.refresh else person._replace(refresh=refresh)
+
+    async def _build_identity(self, tokens: _TokenResponse, found: dict[str, Any]) -> OidcIdentity:
+        """Build the identity from the claims, querying the userinfo endpoint for any that the ID token lacks."""
+        wanted = {self._settings.oidc_groups_claim, self._settings.oidc_name_claim}
+        known = await self._get_discovery()
+        if not wanted <= found.keys() and known.userinfo_endpoint and tokens.access_token:
+            headers = {"Authorization": f"Bearer {tokens.access_token}"}
+            told = _decode_response(
+                await self._request("GET", known.userinfo_endpoint, headers=headers), dict[str, Any]
+            )
+            if told.get("sub") != found["sub"]:
+                raise Unauthorized("the provider's answers are about different people")
+            found = {**told, **found}
+        groups = found.get(self._settings.oidc_groups_claim) or []
+        name = found.get(self._settings.oidc_name_claim) or found.get("email") or found["sub"]
+        return OidcIdentity(
+            found["sub"], str(name), [groups] if isinstance(groups, str) else [*map(str, groups)], tokens.refresh_token
+        )
+
+    async def _verify_claims(self, token: str, nonce: str | None = None) -> dict[str, Any]:
+        keys = await self._get_signing_keys(idtoken.signing_key_id(token))
+        return idtoken.verify_id_token(token, keys, self.issuer, self._settings.oidc_client, nonce)
+
+    async def _get_discovery(self) -> DiscoveryDocument:
+        async with self._lock:
+            if self._discovery is None or time.monotonic() - self._discovery_fetched_at > CACHE_TTL:
+                text = await self._request("GET", f"{self.issuer.rstrip('/')}/.well-known/openid-configuration")
+                found = _decode_response(text, DiscoveryDocument)
+                if found.issuer != self.issuer:
+                    raise Unavailable(f"the provider calls itself {found.issuer}, and not {self.issuer}: set it so")
+                self._discovery, self._discovery_fetched_at = found, time.monotonic()
+            return self._discovery
+
+    async def _get_signing_keys(self, wanted: str | None) -> PyJWKSet:
+        """Return the signing keys. Providers rotate them, so an unknown key ID triggers a rate-limited refetch."""
+        from jwt import PyJWKSet, PyJWTError
+
+        known = await self._get_discovery()
+        async with self._lock:
+            age = time.monotonic() - self._keys_fetched_at
+            is_there = self._keys is not None and any(wanted in (None, key.key_id) for key in self._keys)
+            if self._keys is None or age > (CACHE_TTL if is_there else KEY_REFETCH_INTERVAL):
+                try:
+                    self._keys = PyJWKSet.from_json((await self._request("GET", known.jwks_uri)).decode())
+                except (PyJWTError, AttributeError) as error:
+                    raise Unavailable(f"the provider's keys cannot be used: {error}") from None
+                self._keys_fetched_at = time.monotonic()
+            return self._keys
+
+    async def _request_tokens(self, **form: str) -> _TokenResponse:
+        known, client = await self._get_discovery(), self._settings.oidc_client
+        headers = {}
+        if secret := await asyncio.to_thread(_read_client_secret, self._settings.oidc_secret):
+            if "client_secret_basic" in known.token_endpoint_auth_methods_supported:
+                account = f"{quote_plus(client)}:{quote_plus(secret)}".encode()
+                headers["Authorization"] = f"Basic {b64encode(account).decode()}"
+            else:
+                form |= {"client_id": client, "client_secret": secret}
+        else:
+            form["client_id"] = client
+        return _decode_response(
+            await self._request("POST", known.token_endpoint, data=form, headers=headers), _TokenResponse
+        )
+
+    async def _request(self, method: str, address: str, **options: Any) -> bytes:
+        """Send a request and return the JSON body. Raises Unauthorized if the provider rejects a code or token, or Unavailable."""
+        try:
+            url = URL(address)
+            if url.scheme != "https" and not is_loopback(url.authority):
+                raise Unavailable(
+                    f"the provider's address {url.with_query(None)} has no TLS: it has to begin with https://"
+                )
+            connector = aiohttp.TCPConnector(ssl=tls_trust.system_client_context())
+            limit = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT)
+            async with (
+                aiohttp.ClientSession(connector=connector, timeout=limit) as session,
+                session.request(method, url, allow_redirects=False, **options) as answer,
+            ):
+                text = await http.read_bounded(answer.content, _MAX_RESPONSE_BYTES, "the provider's answer")
+        except (aiohttp.ClientError, OSError, ValueError) as error:
+            raise Unavailable(f"the provider {self.issuer} does not answer: {error or type(error).__name__}") from None
+        if answer.status == 200:
+            return text
+        raise _parse_error(answer.status, text)
+
+
+def _decode_response(text: bytes, kind: type[T]) -> T:
+    """Decode a JSON response. Raises Unavailable."""
+    try:
+        return msgspec.json.decode(text, type=kind)
+    except msgspec.MsgspecError as error:
+        raise Unavailable(f"the provider's answer cannot be read: {error}") from None
+
+
+def _parse_error(status: int, text: bytes) -> ShoalError:
+    """Convert an error response (RFC 6749, section 5.2). Only `invalid_grant` concerns the user; other errors become Unavailable."""
+    try:
+        said = msgspec.json.decode(text, type=dict[str, Any])
+    except msgspec.MsgspecError:
+        said = {}
+    code = str(said.get("error", f"status {status}"))
+    words = f"{code}: {said['error_description']}" if said.get("error_description") else code
+    shown = sanitize_line(words)[:_MAX_ERROR_LENGTH]
+    kind = Unauthorized if code == "invalid_grant" else Unavailable
+    return kind(f"the provider refuses ({shown})")
+
+
+def _read_client_secret(file: str) -> str:
+    """Read the client secret, or return "" if no file is configured. Raises Unavailable."""
+    try:
+        return read_text(file).strip() if file else ""
+    except (OSError, ValueError) as error:
+        raise Unavailable(f"the client's secret in {file} cannot be read: {error}") from None

@@ -1,6 +1,0 @@
-"""Scales services horizontally according to their load.
-
-The leader periodically polls nodes for CPU, memory, custom metrics and proxy activity (manager/autoscale/asking.py), computes a
-recommendation per service (manager/autoscale/deciding.py) and commits the new replica count. Samples and recent recommendations
-are kept only in the leader's memory (manager/autoscale/following.py).
-"""

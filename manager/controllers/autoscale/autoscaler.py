@@ -1,0 +1,59 @@
+"""Runs the autoscaler on the leader. Only scaling decisions and errors are written to the store, never the samples."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+import structlog
+
+from common.errors import NoSpace, Unavailable, VersionConflict
+from common.model import Service
+from common.model.service import ScalingStatus
+from manager.controllers.autoscale.tracker import LoadReports, LoadTracker
+from manager.dispatcher.remote.managers import LoadRequests
+from manager.state.slots import desired_replicas
+from manager.store.base import Put, Store
+
+POLL_INTERVAL = 10.0  # seconds
+
+log = structlog.get_logger()
+
+
+class Autoscaler:
+    """Polls task load and scales services. `run()` lasts as long as the manager, and `ask` queries nodes for their load."""
+
+    def __init__(self, store: Store, ask: Callable[[LoadRequests], Awaitable[LoadReports]]) -> None:
+        self._store = store
+        self._query_loads = ask
+
+    async def run(self) -> None:
+        while True:
+            await self._store.wait_for_leadership(True)
+            following = LoadTracker()
+            while self._store.is_leader():
+                await self._poll(following)
+                await asyncio.sleep(POLL_INTERVAL)
+
+    async def _poll(self, following: LoadTracker) -> None:
+        requests = following.build_requests(self._store.view())
+        reports = await self._query_loads(requests) if requests else {}
+        for service in following.process_reports(self._store.view(), reports, time.monotonic()):
+            await self._commit(service)
+
+    async def _commit(self, service: Service) -> None:
+        """Commit a scaling decision. After a conflict or a store failure, the next poll decides again."""
+        with suppress(VersionConflict, Unavailable, NoSpace):
+            await self._store.commit([Put(service)], leading=True)
+            told, name = service.scaling or ScalingStatus(), service.spec.name
+            if told.trouble:
+                log.warning("the load of a service is not known", service=name, reason=told.trouble)
+            else:
+                log.info(
+                    "a service follows its load",
+                    service=name,
+                    tasks=desired_replicas(service.spec.mode),
+                    reason=told.why,
+                )

@@ -1,0 +1,110 @@
+"""Selects the tasks and nodes to poll for load metrics, and explains missing metrics. All functions are pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import timedelta
+from itertools import chain, islice
+
+from common.model import EPOCH, Node, Service, Task, TaskState
+from common.model.feature_gates import AUTOSCALE
+from common.protocol.wire import LoadReport, MetricRequest
+from manager.state.lookup import node_name
+from manager.state.scale import is_per_task_metric
+from manager.state.slots import group_by_slot, should_run
+from manager.store.base import View
+
+STARTUP_GRACE_PERIOD = timedelta(minutes=1)
+RECENT_REQUEST_WINDOW = 15.0  # seconds; slightly longer than the poll interval
+
+
+def autoscaled_services(view: View) -> Iterator[Service]:
+    """Return the services that have an autoscale rule and are neither stopped nor being deleted."""
+    return (one for one in view.all(Service) if one.spec.autoscale and not (one.stopped or one.pending_delete))
+
+
+def current_tasks(view: View, service: Service) -> list[Task]:
+    """Return one live task per slot. During an update, prefer the one that is serving."""
+    slots = group_by_slot(filter(should_run, view.find(Task, "service", service.id)))
+    return [max(tasks, key=lambda task: (is_task_serving(view, task), task.created_at)) for tasks in slots.values()]
+
+
+def is_task_serving(view: View, task: Task) -> bool:
+    """Return whether the task is serving.
+
+    An unhealthy task counts as starting during STARTUP_GRACE_PERIOD, and as overloaded after that.
+    """
+    status = task.status
+    return status.state is TaskState.RUNNING and (
+        status.healthy or view.now - (status.up_since or EPOCH) >= STARTUP_GRACE_PERIOD
+    )
+
+
+def supports_load_reports(view: View, node_id: str) -> bool:
+    """Return whether the node's release reports task load."""
+    node = view.get(Node, node_id)
+    return node is not None and AUTOSCALE in node.description.task_fields
+
+
+def proxy_node_ids(view: View) -> list[str]:
+    """Return the IDs of the nodes whose proxies can report requests to routes."""
+    return [node.id for node in view.all(Node) if node.status.state == "ready" and supports_load_reports(view, node.id)]
+
+
+def has_recent_requests(service: Service, nodes: Iterable[str], reports: Mapping[str, LoadReport]) -> bool | None:
+    """Return whether any of `nodes` recently received a request for the service's routes, or None if missing reports leave that unknown."""
+    idle = [reports[id].idle.get(service.id) if id in reports else None for id in nodes]
+    if any(seconds is not None and seconds <= RECENT_REQUEST_WINDOW for seconds in idle):
+        return True
+    return None if None in idle else False
+
+
+def custom_metric_requests(
+    view: View, service: Service, tasks: Sequence[Task]
+) -> Iterator[tuple[str, str, MetricRequest]]:
+    """Yield (node ID, key, request) for the custom metric URL in the service's rule.
+
+    A per-task metric is fetched by each of `tasks`. A shared metric is fetched by one of them or, if there are none, by another
+    task on the same networks.
+    """
+    rule = service.spec.autoscale
+    if rule is None or not rule.url:
+        return
+    if is_per_task_metric(rule):
+        for task in tasks:
+            yield task.node_id, task.id, MetricRequest(task=task.id, url=rule.url, metric=rule.metric)
+        return
+    networks = [attachment.target for attachment in service.spec.task_template.networks]
+    there = (task for network in networks for task in view.find(Task, "network", network))
+    others = (
+        task
+        for task in there
+        if should_run(task) and is_task_serving(view, task) and supports_load_reports(view, task.node_id)
+    )
+    for task in islice(chain(tasks, others), 1):
+        question = MetricRequest(task=task.id, url=rule.url, metric=rule.metric, networks=networks)
+        yield task.node_id, service.id, question
+
+
+def metrics_error(
+    view: View,
+    service: Service,
+    tasks: Iterable[Task],
+    reports: Mapping[str, LoadReport],
+    said: Mapping[str, float | str],
+) -> str:
+    """Return why the service's load cannot be fully measured, or "" if it can."""
+    silent = {task.node_id for task in tasks if is_task_serving(view, task) and task.node_id not in reports}
+    nodes = sorted(filter(None, (view.get(Node, id) for id in silent)), key=node_name)
+    if older := [node_name(node) for node in nodes if not supports_load_reports(view, node.id)]:
+        return f"{', '.join(older)}: of an earlier release, which does not say what tasks use: upgrade it"
+    if nodes:
+        return f"{', '.join(map(node_name, nodes))}: does not say what its tasks use"
+    rule = service.spec.autoscale
+    if rule is None or not rule.url:
+        return ""
+    if is_per_task_metric(rule):
+        answers = [said[task.id] for task in tasks if task.id in said]
+        return next((f"{rule.url}: {answer}" for answer in answers if isinstance(answer, str)), "")
+    answer = said.get(service.id, "no task on the service's networks runs that could ask")
+    return f"{rule.url}: {answer}" if isinstance(answer, str) else ""

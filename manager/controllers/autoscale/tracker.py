@@ -1,0 +1,156 @@
+"""Turns the nodes' load reports into scaling decisions, and holds the autoscaler's state for one leadership term."""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from common.model import Service, Task
+from common.model.service import ScalingStatus
+from common.protocol.wire import LoadReport, LoadRequest, MetricRequest
+from manager.controllers.autoscale.metrics import (
+    autoscaled_services,
+    current_tasks,
+    custom_metric_requests,
+    has_recent_requests,
+    is_task_serving,
+    metrics_error,
+    proxy_node_ids,
+    supports_load_reports,
+)
+from manager.controllers.autoscale.policy import (
+    CPU,
+    CUSTOM_METRIC,
+    MEMORY,
+    Recommendation,
+    TaskLoad,
+    apply_scale_to_zero,
+    recommend_replicas,
+    stabilize_recommendation,
+)
+from manager.state.scale import utilization_baseline, wakes_on_request, with_replica_count
+from manager.state.slots import desired_replicas
+from manager.state.specs import template_at_version
+from manager.store.base import View
+
+MAX_FAILED_POLLS = 3  # consecutive failures before the error is reported
+
+LoadReports = Mapping[str, LoadReport]  # by node ID
+CustomMetrics = Mapping[str, float | str]  # a value or an error message, by service or task ID
+
+
+class CpuSample(NamedTuple):
+    """Holds a task's cumulative CPU time in nanoseconds, sampled at `at` seconds on the node's clock."""
+
+    at: float
+    cpu: int
+
+
+class LoadTracker:
+    """Tracks the load of autoscaled services. Each poll calls `build_requests` and passes the responses to `process_reports`.
+
+    A new leader starts from the current replica counts, so it scales down only after it has observed a full stabilization window
+    itself.
+    """
+
+    def __init__(self) -> None:
+        self._recommendations: dict[str, deque[Recommendation]] = {}  # by service ID
+        self._failed_polls: defaultdict[str, int] = defaultdict(int)  # by service ID
+        self._cpu_samples: dict[str, CpuSample] = {}  # from the previous poll, by task ID
+        self._proxy_nodes: list[str] = []  # nodes that were polled for requests to routes
+
+    def build_requests(self, view: View) -> dict[str, LoadRequest]:
+        """Return the load request for each node to poll, by node ID."""
+        tasks: defaultdict[str, list[str]] = defaultdict(list)
+        asked: defaultdict[str, dict[str, MetricRequest]] = defaultdict(dict)
+        for service in autoscaled_services(view):
+            there = [
+                task
+                for task in current_tasks(view, service)
+                if is_task_serving(view, task) and supports_load_reports(view, task.node_id)
+            ]
+            for task in there:
+                tasks[task.node_id].append(task.id)
+            for node_id, key, number in custom_metric_requests(view, service, there):
+                asked[node_id][key] = number
+        visits = [service.id for service in autoscaled_services(view) if wakes_on_request(service.spec)]
+        self._proxy_nodes = proxy_node_ids(view) if visits else []
+        return {
+            node_id: LoadRequest(tasks=tasks[node_id], numbers=asked[node_id], visits=visits)
+            for node_id in {*tasks, *asked, *self._proxy_nodes}
+        }
+
+    def process_reports(self, view: View, reports: LoadReports, now: float) -> Iterator[Service]:
+        """Yield the services whose replica count or scaling status changes. `now` is in monotonic seconds."""
+        before, self._cpu_samples = self._cpu_samples, {}
+        said = {key: number for report in reports.values() for key, number in report.numbers.items()}
+        services = [*autoscaled_services(view)]
+        for service in services:
+            tasks = current_tasks(view, service)
+            loads = [self._task_load(view, service, task, reports, said, before.get(task.id)) for task in tasks]
+            why = metrics_error(view, service, tasks, reports, said)
+            scaling = replace(service.scaling or ScalingStatus(), trouble=self._debounce_error(service, why))
+            if (found := self._decide_replicas(service, loads, said.get(service.id), reports, now)) is not None:
+                scaling = replace(scaling, at=view.now, before=desired_replicas(service.spec.mode) or 0, why=found.why)
+                spec = with_replica_count(service.spec, found.tasks)
+                yield replace(service, spec=spec, scaled_at=service.version.index, scaling=scaling)
+            elif scaling != (service.scaling or ScalingStatus()):
+                yield replace(service, scaling=scaling)
+        self._recommendations = {
+            id: self._recommendations[id] for id in self._recommendations.keys() & {service.id for service in services}
+        }
+
+    def _task_load(
+        self,
+        view: View,
+        service: Service,
+        task: Task,
+        reports: LoadReports,
+        said: CustomMetrics,
+        before: CpuSample | None,
+    ) -> TaskLoad:
+        """Return a task's load. It counts as ready only from its second sample on, because usage during startup is not representative."""
+        if not is_task_serving(view, task):
+            return TaskLoad(ready=False)
+        report = reports.get(task.node_id)
+        used = report.tasks.get(task.id) if report else None
+        if report is None or used is None:
+            return TaskLoad(ready=True)
+        counted = self._cpu_samples[task.id] = CpuSample(report.at, used[0])
+        if before is None or before.at >= counted.at:
+            return TaskLoad(ready=False)
+        cpu, memory = utilization_baseline(template_at_version(service, task.spec_version.index))
+        spent = counted.cpu - before.cpu if counted.cpu >= before.cpu else counted.cpu  # the counter resets on restart
+        found = {CPU: spent / (counted.at - before.at) / cpu * 100}
+        if memory:
+            found[MEMORY] = used[1] / memory * 100
+        if isinstance(number := said.get(task.id), float):
+            found[CUSTOM_METRIC] = number
+        return TaskLoad(ready=True, used=found)
+
+    def _decide_replicas(
+        self, service: Service, loads: Sequence[TaskLoad], number: float | str | None, reports: LoadReports, now: float
+    ) -> Recommendation | None:
+        """Return the count to scale the service to, or None to keep the current one."""
+        rule, count = service.spec.autoscale, desired_replicas(service.spec.mode) or 0
+        assert rule is not None
+        wishes = self._recommendations.setdefault(service.id, deque([Recommendation(now, count)]))
+        wish = recommend_replicas(rule, count, loads, now, number if isinstance(number, float) else None)
+        if wakes_on_request(service.spec):
+            wish = apply_scale_to_zero(rule, count, wish, has_recent_requests(service, self._proxy_nodes, reports), now)
+        if wish is None:
+            return None
+        wishes.append(wish)
+        while wishes[0].at < now - rule.down_after / 1e9:
+            wishes.popleft()
+        return stabilize_recommendation(rule, count, wishes)
+
+    def _debounce_error(self, service: Service, trouble: str) -> str:
+        """Return the error to report. A new error is reported only after MAX_FAILED_POLLS, because a node may be briefly busy."""
+        self._failed_polls[service.id] = self._failed_polls[service.id] + 1 if trouble else 0
+        if self._failed_polls[service.id] >= MAX_FAILED_POLLS or not trouble:
+            return trouble
+        return service.scaling.trouble if service.scaling else ""

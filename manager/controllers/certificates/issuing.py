@@ -1,0 +1,130 @@
+"""Runs the ACME flow: register an account, place an order and complete it. Each step is committed before the next starts."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import nullcontext
+from datetime import datetime, timedelta
+
+import msgspec
+import structlog
+from msgspec.structs import replace
+
+from common.model import WebCertificate, WebConfig
+from manager.controllers.certificates import acme_client, desired
+from manager.controllers.certificates.account import AcmeAccount, AcmeError
+from manager.controllers.certificates.dns01 import challenge_publisher
+from manager.controllers.certificates.persistence import (
+    ACCOUNT_KEY_SEAL_ID,
+    BINDING_KEY_SEAL_ID,
+    DNS_SETTINGS_SEAL_ID,
+    get_web_config,
+    update_certificate,
+    update_web_config,
+)
+from manager.state.vault import Vault
+from manager.store.base import Put, Store
+
+MIN_RENEWAL_ADVANCE = timedelta(days=1)
+THUMBPRINT_PROPAGATION_DELAY = 3.0  # seconds for a new thumbprint to reach all nodes
+
+log = structlog.get_logger()
+
+
+class PendingOrder(msgspec.Struct, frozen=True):
+    """A pending ACME order. `text` is the order as JSON, and `key` is the new certificate's private key."""
+
+    names: list[str]
+    text: str
+    key: bytes
+
+
+async def issue(store: Store, vault: Vault, certificate: WebCertificate, names: list[str]) -> None:
+    """Obtain a certificate for `names` and store it. Raises AcmeError, or another ShoalError for failures local to this manager."""
+    account = await _ensure_account(store, vault)
+    known = get_web_config(store.view())
+    order = _load_pending_order(vault, certificate, names)
+    if order is None:
+        key = acme_client.generate_key()
+        order = PendingOrder(
+            names, await asyncio.to_thread(acme_client.create_order, account, names, key, known.profile), key
+        )
+        sealed = vault.seal(certificate.id, msgspec.msgpack.encode(order))
+        await update_certificate(store, certificate.id, lambda one: [Put(replace(one, order=sealed))])
+    chain, advice = await asyncio.to_thread(_complete_order, account, order, _load_dns_settings(vault, known))
+    sealed_key, life = vault.seal(certificate.id, order.key), acme_client.validity_period(chain)
+    done = (order.names, chain, sealed_key, life, advice)
+    await update_certificate(store, certificate.id, lambda one: [Put(desired.record_issuance(one, *done))])
+    log.info("got a certificate", names=order.names, until=f"{life[1]:%Y-%m-%d %H:%M} UTC")
+
+
+async def advise(store: Store, vault: Vault, certificate: WebCertificate) -> None:
+    """Renew earlier if the CA's renewal information requests it, as it does before a revocation. Raises AcmeError."""
+    known = get_web_config(store.view())
+    if not known.account:
+        return
+    at = await asyncio.to_thread(acme_client.suggested_renewal_time, _load_account(vault, known), certificate.chain)
+    # each response gives a different time within the same window
+    if at is not None and at < certificate.renew_at - MIN_RENEWAL_ADVANCE:
+        log.info("a certificate is renewed sooner", names=certificate.spec.names, at=f"{at:%Y-%m-%d %H:%M} UTC")
+        await update_certificate(store, certificate.id, lambda one: [Put(replace(one, renew_at=at))])
+
+
+def _load_pending_order(vault: Vault, certificate: WebCertificate, names: list[str]) -> PendingOrder | None:
+    if not certificate.order:
+        return None
+    order = msgspec.msgpack.decode(vault.unseal(certificate.id, certificate.order), type=PendingOrder)
+    return order if order.names == names else None
+
+
+def _complete_order(
+    account: AcmeAccount, order: PendingOrder, dns: tuple[str, Mapping[str, str]] | None
+) -> tuple[str, datetime | None]:
+    """Complete the order, and return the chain and the suggested renewal time. This blocks."""
+    with challenge_publisher(*dns) if dns else nullcontext() as publish:
+        chain = acme_client.complete_order(account, order.text, publish)
+    try:
+        return chain, acme_client.suggested_renewal_time(account, chain)
+    except AcmeError:  # fall back to renewal based on the lifetime
+        return chain, None
+
+
+async def _ensure_account(store: Store, vault: Vault) -> AcmeAccount:
+    """Return the cluster's ACME account, creating it on first use.
+
+    The key is committed before registration, so that a retry finds the same account at the CA.
+    """
+    known = get_web_config(store.view())
+    if not known.sealed_account_key:
+        key = acme_client.generate_key()
+        new = {
+            "sealed_account_key": vault.seal(ACCOUNT_KEY_SEAL_ID, key),
+            "thumbprint": acme_client.thumbprint(key),
+            "account": "",
+        }
+        known = await update_web_config(store, lambda one: one if one.sealed_account_key else replace(one, **new))
+        await asyncio.sleep(THUMBPRINT_PROPAGATION_DELAY)
+    account = _load_account(vault, known)
+    if account.url:
+        return account
+    bound = vault.unseal(BINDING_KEY_SEAL_ID, known.sealed_binding_key).decode() if known.binding else ""
+    url = await asyncio.to_thread(acme_client.register_account, account, known.email, known.binding, bound)
+
+    def with_account_url(one: WebConfig) -> WebConfig:
+        return replace(one, account=url) if one.sealed_account_key == known.sealed_account_key else one
+
+    await update_web_config(store, with_account_url)
+    return replace(account, url=url)
+
+
+def _load_account(vault: Vault, known: WebConfig) -> AcmeAccount:
+    return AcmeAccount(
+        known.directory_url, vault.unseal(ACCOUNT_KEY_SEAL_ID, known.sealed_account_key), known.account, known.roots
+    )
+
+
+def _load_dns_settings(vault: Vault, known: WebConfig) -> tuple[str, Mapping[str, str]] | None:
+    if not known.dns:
+        return None
+    return known.dns, msgspec.json.decode(vault.unseal(DNS_SETTINGS_SEAL_ID, known.sealed_dns), type=dict[str, str])

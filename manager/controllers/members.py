@@ -1,0 +1,166 @@
+"""Keeps the consensus group in sync with the nodes' roles, and publishes each member's status. Runs on the leader.
+
+This module owns `Node.manager_status`. A demoted node is removed from the group, and a dead manager is removed once a replacement
+has joined. New managers request membership themselves (manager/store/raft/joining.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Protocol
+
+import structlog
+from msgspec.structs import replace
+
+from common.errors import ShoalError, Unsupported, VersionConflict
+from common.model import Node
+from common.model.node import ManagerStatus
+from manager.store.base import Put, Store, View
+from manager.store.raft.membership import Member
+
+log = structlog.get_logger()
+POLL_INTERVAL = 1.0  # seconds between checks of the group
+DEFAULT_REPLACE_AFTER = 30.0  # default seconds before an unreachable manager is replaceable
+
+
+class ConsensusGroup(Protocol):
+    """The consensus group as its leader sees it (manager/store/raft/log.py). `votes` is true if decisions need a majority of the
+    managers.
+    """
+
+    votes: bool
+
+    def members(self) -> Sequence[Member]: ...
+
+    async def remove(self, id: str) -> None:
+        """Remove a member. A leader that removes itself transfers leadership first. Raises Unavailable if quorum would be lost."""
+
+
+class StandaloneGroup:
+    """A single-member group, for a log that is not replicated."""
+
+    votes = True
+
+    def __init__(self, id: str) -> None:
+        self._id = id
+
+    def members(self) -> Sequence[Member]:
+        return [Member(self._id, "", voter=True, leader=True, reachable=True)]
+
+    async def remove(self, id: str) -> None:
+        raise Unsupported("this manager keeps its state in memory, so it stays alone")
+
+
+class MemberLiveness:
+    """Tracks when each member joined and since when it is unreachable, in seconds. An instance covers one leadership term."""
+
+    def __init__(self, dead: float = DEFAULT_REPLACE_AFTER) -> None:
+        self._replace_after = dead
+        self._unreachable_since: dict[str, float] = {}
+        self._joined_at: dict[str, float] = {}
+        self._started = False
+
+    def observe(self, members: Iterable[Member], now: float) -> None:
+        for member in members:
+            if member.voter:
+                self._joined_at.setdefault(member.id, now if self._started else float("-inf"))
+            if member.reachable:
+                self._unreachable_since.pop(member.id, None)
+            else:
+                self._unreachable_since.setdefault(member.id, now)
+        self._started = True
+
+    def find_replaced(self, members: Sequence[Member], now: float) -> Iterable[str]:
+        """Yield the IDs of dead voters for which a reachable voter has joined since they became unreachable."""
+        for member in members:
+            since = self._unreachable_since.get(member.id, now)
+            later = [other for other in members if other.reachable and self._joined_at.get(other.id, since) > since]
+            if member.voter and now - since > self._replace_after and later:
+                yield member.id
+
+
+class MembershipController:
+    """Reconciles group membership. `dead` is the number of seconds after which an unreachable manager may be replaced."""
+
+    def __init__(
+        self,
+        store: Store,
+        group: ConsensusGroup,
+        dead: float = DEFAULT_REPLACE_AFTER,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._store = store
+        self._group = group
+        self._replace_after = dead
+        self._clock = clock
+
+    async def run(self) -> None:
+        while True:
+            await self._store.wait_for_leadership(True)
+            watch = MemberLiveness(self._replace_after)
+            while self._store.is_leader():
+                await self._reconcile(watch)
+                await asyncio.sleep(POLL_INTERVAL)
+
+    async def _reconcile(self, watch: MemberLiveness) -> None:
+        members = self._group.members()
+        watch.observe(members, self._clock())
+        try:
+            await self._publish_statuses(members)
+            await self._demote(watch.find_replaced(members, self._clock()))
+            for id in members_to_remove(self._store.view(), members):
+                log.info("a manager leaves the group", member=id)
+                await self._group.remove(id)
+        except ShoalError as error:
+            log.warning("the set of managers could not be corrected yet", reason=error.message)
+
+    async def _publish_statuses(self, members: Sequence[Member]) -> None:
+        changes = [*manager_status_updates(self._store.view(), members)]
+        if changes:
+            await self._commit(changes)
+
+    async def _demote(self, ids: Iterable[str]) -> None:
+        for id in ids:
+            node = self._store.view().get(Node, id)
+            if node is not None and node.spec.role == "manager":
+                log.warning("a dead manager was replaced: its node is no manager any more", node=id)
+                await self._commit([Put(replace(node, spec=replace(node.spec, role="worker")))])
+
+    async def _commit(self, changes: list[Put]) -> None:
+        with suppress(VersionConflict):  # retried on the next poll
+            await self._store.commit(changes, leading=True)
+
+
+def members_to_remove(view: View, members: Iterable[Member]) -> list[str]:
+    """Return the IDs of members whose node was removed or demoted, with the leader last. Empty while the store has no nodes."""
+    if not view.count(Node):
+        return []
+    found = [member for member in members if not _is_manager(view.get(Node, member.id))]
+    return [member.id for member in sorted(found, key=lambda member: member.leader)]
+
+
+def _is_manager(node: Node | None) -> bool:
+    return node is not None and node.spec.role == "manager"
+
+
+def manager_status_updates(view: View, members: Iterable[Member]) -> Iterable[Put]:
+    """Yield an update for each node whose `manager_status` differs from the group's view."""
+    known: Mapping[str, Member] = {member.id: member for member in members}
+    for node in view.all(Node):
+        if node.manager_status is None and node.id not in known:
+            continue  # fast path for workers
+        wanted = _build_status(known.get(node.id), node.manager_status)
+        if node.manager_status != wanted:
+            yield Put(replace(node, manager_status=wanted))
+
+
+def _build_status(member: Member | None, before: ManagerStatus | None) -> ManagerStatus | None:
+    """Build a member's status. Falls back to the previous address, which the group of a new cluster does not know yet."""
+    if member is None:
+        return None
+    reachability = "reachable" if member.reachable else "unreachable"
+    addr = member.address or (before.addr if before else "")
+    return ManagerStatus(leader=member.leader, reachability=reachability, addr=addr)

@@ -1,0 +1,97 @@
+"""Tracks the active alerts incrementally, so that the work per change does not grow with the cluster.
+
+A service is reevaluated when it changes and for as long as it is unhealthy. Nodes are polled for the checks that only they can
+run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterator
+from itertools import islice
+
+from common.model import Alert, Node, Service, Task
+from common.protocol import wire
+from manager.api.context import Context
+from manager.api.doctor import request_node_report
+from manager.controllers.notifications.alert_rules import cluster_alerts, node_alerts, service_alerts
+from manager.state.canary import awaits_approval
+from manager.state.health import HEALTHY, assess_health
+from manager.state.lookup import node_name
+from manager.state.runs import last_run_error
+from manager.store.base import ObjectChange, View
+
+NODE_POLL_INTERVAL = 300.0  # seconds
+MAX_CONCURRENT_NODES = 4  # nodes queried in parallel
+SERVICE_BATCH_SIZE = 500  # services evaluated per poll
+
+
+class AlertTracker:
+    """Tracks the active alerts. Run `watch_store()` and `poll_nodes()` while this manager is the leader."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._events = context.store.watch()
+        self._dirty_service_ids = dict.fromkeys(service.id for service in context.store.view().all(Service))
+        self._service_alerts: dict[str, list[Alert]] = {}  # by ID, for services that need attention
+        self._node_alerts: dict[str, list[Alert]] = {}  # by ID, for nodes that responded
+
+    def current_alerts(self) -> dict[str, Alert]:
+        """Return the active alerts by key."""
+        view = self._context.store.view()
+        self._evaluate_services(view)
+        found = [*cluster_alerts(view, self._context.group.votes)]
+        for part in (self._service_alerts, self._node_alerts):
+            found += [fault for faults in part.values() for fault in faults]
+        # for duplicate keys, the first alert is the most severe and wins
+        return {fault.key: fault for fault in reversed(found)}
+
+    def reporting_nodes(self) -> Collection[str]:
+        """Return the names of the nodes that have reported their findings."""
+        view = self._context.store.view()
+        return {node_name(node) for id in self._node_alerts if (node := view.get(Node, id))}
+
+    def _evaluate_services(self, view: View) -> None:
+        for id in [*islice(self._dirty_service_ids, SERVICE_BATCH_SIZE)]:
+            del self._dirty_service_ids[id]
+            self._service_alerts.pop(id, None)
+            service = view.get(Service, id)
+            if service is not None and _needs_attention(view, service):
+                self._service_alerts[id] = [*service_alerts(view, service)]
+        self._dirty_service_ids |= dict.fromkeys(self._service_alerts)
+
+    async def watch_store(self) -> None:
+        async for event in self._events:
+            for changed in event.changes:
+                self._dirty_service_ids |= dict.fromkeys(_affected_service_ids(self._context.store.view(), changed))
+
+    async def poll_nodes(self) -> None:
+        free = asyncio.Semaphore(MAX_CONCURRENT_NODES)
+        while True:
+            nodes = [*self._context.store.view().all(Node)]
+            self._node_alerts = {node.id: self._node_alerts[node.id] for node in nodes if node.id in self._node_alerts}
+            await asyncio.gather(*(self._poll_node(node, free) for node in nodes if node.status.state != "down"))
+            await asyncio.sleep(NODE_POLL_INTERVAL)
+
+    async def _poll_node(self, node: Node, free: asyncio.Semaphore) -> None:
+        async with free:
+            answer = await request_node_report(self._context, node, wire.NetworkRequest(id="", whole=True))
+        if isinstance(answer, wire.NetworkReport) and answer.ended:
+            self._node_alerts[node.id] = node_alerts(node, answer.findings)
+
+
+def _needs_attention(view: View, service: Service) -> bool:
+    return assess_health(view, service).state != HEALTHY or awaits_approval(service) or bool(last_run_error(service))
+
+
+def _affected_service_ids(view: View, changed: ObjectChange) -> Iterator[str]:
+    """Yield the IDs of the services that a change affects."""
+    match changed.object:
+        case Service(id=id) | Task(service_id=id):
+            yield id
+        case Node(id=id) if _node_state(changed.before) != _node_state(changed.after):
+            yield from (task.service_id for task in view.find(Task, "node", id))
+
+
+def _node_state(object: object) -> str:
+    return object.status.state if isinstance(object, Node) else ""

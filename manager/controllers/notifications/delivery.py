@@ -1,0 +1,112 @@
+"""Delivers a notification over HTTP or SMTP. Redirects are not followed, and TLS certificates are verified."""
+
+from __future__ import annotations
+
+import asyncio
+import smtplib
+from base64 import b64encode
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import aiohttp
+import msgspec
+from yarl import URL
+
+from common.api.http import read_prefix
+from common.errors import ShoalError, Unavailable
+from common.masking import sanitize_line
+from common.net import tls_trust
+from manager.controllers.notifications.destination import DEFAULT_PORTS, MAIL, Destination, display_address
+from manager.controllers.notifications.formatting import Notification, build_email, build_http_request
+
+SEND_TIMEOUT = 15.0  # seconds per HTTP request or SMTP command
+_MAX_RESPONSE_LENGTH = 200  # characters shown to the user
+_SMTP_OK = 250
+
+
+async def send_notification(form: str, target: Destination, message: Notification) -> str:
+    """Send a notification and return the server's response. Raises Unavailable if it is not accepted."""
+    try:
+        if form == MAIL:
+            return _sanitize(target, await asyncio.to_thread(_send_email, target, message))
+        return _sanitize(target, await _send_http(form, target, message))
+    except (aiohttp.ClientError, OSError, smtplib.SMTPException, ValueError) as error:
+        reason = "no answer" if isinstance(error, TimeoutError) else str(error) or type(error).__name__
+        raise Unavailable(
+            f"no message could be sent to {display_address(target)}: {_sanitize(target, reason)}"
+        ) from None
+    except ShoalError as error:
+        raise Unavailable(_sanitize(target, error.message, 2 * _MAX_RESPONSE_LENGTH)) from None
+
+
+def _sanitize(target: Destination, text: str, longest: int = _MAX_RESPONSE_LENGTH) -> str:
+    return sanitize_line(target.redact(text))[:longest]
+
+
+async def _send_http(form: str, target: Destination, message: Notification) -> str:
+    url, content = build_http_request(form, target, message)
+    headers = {"Content-Type": "application/json", "User-Agent": "shoal", **_auth_header(target)}
+    connector = aiohttp.TCPConnector(ssl=tls_trust.system_client_context())
+    limit = aiohttp.ClientTimeout(total=SEND_TIMEOUT)
+    async with (
+        aiohttp.ClientSession(connector=connector, timeout=limit) as session,
+        session.post(
+            url.with_user(None), data=msgspec.json.encode(content), headers=headers, allow_redirects=False
+        ) as response,
+    ):
+        said = (await read_prefix(response.content, 4 * _MAX_RESPONSE_LENGTH)).decode(errors="replace")
+        if response.status in range(300, 400):
+            said = "it leads to another address, which is not followed: give that one"
+        answer = f"{response.status} {response.reason or ''}: {said}".rstrip(": ")
+    if response.status not in range(200, 300):
+        raise Unavailable(f"{display_address(target)} refused the message: {answer}")
+    return answer
+
+
+def _auth_header(target: Destination) -> dict[str, str]:
+    """Return the Authorization header. A password without a username is sent as a bearer token."""
+    user, password = target.url.user, target.password or target.url.password or ""
+    if not user:
+        return {"Authorization": f"Bearer {password}"} if password else {}
+    return {"Authorization": f"Basic {b64encode(f'{user}:{password}'.encode()).decode()}"}
+
+
+def _send_email(target: Destination, message: Notification) -> str:
+    """Send the notification by email. This blocks."""
+    url = target.url
+    with _smtp_session(url) as smtp:
+        if url.user and (password := target.password or url.password):
+            if url.scheme == "smtp" and smtp.sock is not None and not hasattr(smtp.sock, "cipher"):
+                raise Unavailable(
+                    f"{display_address(target)} offers no encryption (STARTTLS), so the password is not sent"
+                )
+            smtp.login(url.user, password)
+        _check_smtp_reply(target, smtp.mail(target.sender))
+        for mailbox in target.to:
+            _check_smtp_reply(target, smtp.rcpt(mailbox))
+        return _check_smtp_reply(target, smtp.data(build_email(target, message)))
+
+
+@contextmanager
+def _smtp_session(url: URL) -> Iterator[smtplib.SMTP]:
+    host, port = url.host or "", url.port or DEFAULT_PORTS[url.scheme]
+    if url.scheme == "smtps":
+        smtp: smtplib.SMTP = smtplib.SMTP_SSL(
+            host, port, timeout=SEND_TIMEOUT, context=tls_trust.system_client_context()
+        )
+    else:
+        smtp = smtplib.SMTP(host, port, timeout=SEND_TIMEOUT)
+    with smtp:
+        smtp.ehlo()
+        if url.scheme == "smtp" and smtp.has_extn("starttls"):
+            smtp.starttls(context=tls_trust.system_client_context())
+        yield smtp
+
+
+def _check_smtp_reply(target: Destination, answer: tuple[int, bytes]) -> str:
+    """Format an SMTP reply. Raises Unavailable if it is a rejection."""
+    code, text = answer
+    said = f"{code} {text.decode(errors='replace')}"
+    if code not in (_SMTP_OK, _SMTP_OK + 1):
+        raise Unavailable(f"{display_address(target)} refused the mail: {said}")
+    return said

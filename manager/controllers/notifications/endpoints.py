@@ -1,0 +1,125 @@
+"""Admin endpoints that add, list, test and remove notification receivers. Full URLs and passwords are never returned."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from common.api import http
+from common.compose.names import check_stack_name
+from common.errors import Conflict, InvalidArgument
+from common.ids import object_id
+from common.model import EPOCH, SECOND, Receiver, ReceiverSpec
+from common.model.base import Spec
+from common.model.feature_gates import RECEIVERS
+from manager.api import serializers
+from manager.api.context import Endpoints
+from manager.controllers.notifications.alert_rules import TOPICS
+from manager.controllers.notifications.delivery import send_notification
+from manager.controllers.notifications.destination import Destination, display_address, validate_destination
+from manager.controllers.notifications.formatting import build_test_notification
+from manager.controllers.notifications.notifier import notification_origin, unseal_destination
+from manager.state.lookup import require_object
+from manager.store.base import Change, Delete, Put, View
+from manager.validation.version_skew import check_managers_support
+
+PATH = "/shoal/v1/cluster/receivers"
+MAX_RECEIVERS = 50
+MAX_ALERT_DELAY = 24 * 3600 * SECOND
+_RECEIVER_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
+
+
+class CreateReceiverRequest(Spec, frozen=True, kw_only=True):
+    """A request to create a receiver. `sender` (`From`) and `to` apply only to email."""
+
+    name: str = ""
+    address: str = ""
+    form: str = ""
+    password: str = ""
+    sender: str = msgspec.field(default="", name="From")
+    to: list[str] = []
+    topics: list[str] = []
+    stacks: list[str] = []
+    after: int = ReceiverSpec().after
+
+
+class ReceiversApi(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.get(PATH, self.list),
+            web.post(PATH, self.create),
+            web.get(f"{PATH}/{{name}}", self.inspect),
+            web.delete(f"{PATH}/{{name}}", self.remove),
+            web.post(f"{PATH}/{{name}}/test", self.send_test),
+        ]
+
+    async def list(self, _: web.Request) -> web.Response:
+        found = sorted(self._context.view.all(Receiver), key=lambda receiver: receiver.spec.name)
+        return http.json_response([_receiver_json(receiver) for receiver in found])
+
+    async def inspect(self, request: web.Request) -> web.Response:
+        return http.json_response(
+            _receiver_json(require_object(self._context.view, Receiver, request.match_info["name"]))
+        )
+
+    async def create(self, request: web.Request) -> web.Response:
+        wish = await http.read_json(request, CreateReceiverRequest)
+        target = Destination(address=wish.address, password=wish.password, sender=wish.sender, to=wish.to)
+        target, form = validate_destination(target, wish.form)
+        spec = _validate_spec(
+            ReceiverSpec(name=wish.name, form=form, topics=wish.topics, stacks=wish.stacks, after=wish.after)
+        )
+        id = object_id()
+        sealed = self._context.vault.seal(id, msgspec.msgpack.encode(target))
+        made = Receiver(id=id, spec=spec, server=display_address(target), sealed=sealed)
+
+        def build(view: View) -> tuple[Sequence[Change], None]:
+            if view.find(Receiver, "name", spec.name):
+                text = f"name conflicts with an existing object: receiver {spec.name} already exists"
+                raise Conflict(text, ("receiver", spec.name))
+            if view.count(Receiver) >= MAX_RECEIVERS:
+                raise Conflict(f"there are {MAX_RECEIVERS} receivers already, and no more are possible: remove one")
+            check_managers_support(view, RECEIVERS, "receivers of messages")
+            return [Put(made)], None
+
+        await self._context.transact(build)
+        return http.json_response({"ID": id}, 201)
+
+    async def remove(self, request: web.Request) -> web.Response:
+        def build(view: View) -> tuple[Sequence[Change], None]:
+            return [Delete(require_object(view, Receiver, request.match_info["name"]))], None
+
+        return await self._commit_and_respond(build)
+
+    async def send_test(self, request: web.Request) -> web.Response:
+        """Send a test notification from this manager."""
+        receiver = require_object(self._context.view, Receiver, request.match_info["name"])
+        cluster, node, now = notification_origin(self._context)
+        message = build_test_notification(receiver.spec.name, cluster, node, now)
+        answer = await send_notification(receiver.spec.form, unseal_destination(self._context.vault, receiver), message)
+        return http.json_response({"Node": node, "Answer": answer})
+
+
+def _validate_spec(spec: ReceiverSpec) -> ReceiverSpec:
+    """Validate and normalize a receiver spec. Raises InvalidArgument."""
+    if not _RECEIVER_NAME_PATTERN.fullmatch(spec.name):
+        raise InvalidArgument(
+            f"invalid name {spec.name[:100]!r}: letters, digits and _.- after a letter or digit, at most 63"
+        )
+    if unknown := sorted({*spec.topics} - {*TOPICS}):
+        raise InvalidArgument(f"unknown topic {unknown[0][:100]!r}: there are {', '.join(TOPICS)}")
+    if not 0 <= spec.after <= MAX_ALERT_DELAY:
+        raise InvalidArgument("a fault can be told after 24 hours at most")
+    stacks = sorted({check_stack_name(name) for name in spec.stacks})
+    return replace(spec, topics=sorted({*spec.topics}), stacks=stacks)
+
+
+def _receiver_json(receiver: Receiver) -> serializers.Json:
+    plain = serializers.to_json(replace(receiver, sealed=b"", faults={}))
+    faults = [fault for fault in receiver.faults.values() if not fault.end]
+    shown = {"Server": receiver.server, "Trouble": receiver.trouble, "Faults": msgspec.to_builtins(faults)}
+    return plain | shown | ({"FailingSince": receiver.failing_since} if receiver.failing_since != EPOCH else {})

@@ -1,0 +1,137 @@
+"""Builds notifications and formats them for each kind of receiver. All functions are pure.
+
+Names and error messages are user-controlled, so they are kept inert: escaped in JSON, limited to one line in email headers, and
+wrapped in a code block in chats, where markup and mentions have no effect.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import datetime
+from email.message import EmailMessage
+from email.policy import SMTP
+from email.utils import format_datetime
+from typing import Any
+
+from yarl import URL
+
+from common.masking import sanitize_line
+from common.model import Alert
+from common.model.base import Spec
+from manager.controllers.notifications.destination import NTFY, SLACK, Destination
+
+MAX_LISTED_ALERTS = 5  # alerts listed in one notification
+_MAX_CHAT_LENGTH = 1900  # characters; Discord allows 2,000
+_MAX_TITLE_LENGTH = 200  # characters
+# these could close the code block or form a Slack mention
+_CHAT_ESCAPES = str.maketrans({"<": "‹", ">": "›", "`": "'"})
+_EMAIL_POLICY = SMTP.clone(cte_type="7bit")
+
+
+class Notification(Spec, omit_defaults=False, frozen=True, kw_only=True):
+    """A notification, which is also the webhook payload.
+
+    `type` is "fault", "healed" (no new alerts) or "test". A resent notification has the same `id`. `node` is the sending manager.
+    """
+
+    id: str
+    type: str
+    cluster: str
+    node: str
+    time: datetime
+    title: str
+    text: str
+    faults: Sequence[Alert] = ()
+    healed: Sequence[Alert] = ()
+
+
+def build_test_notification(receiver: str, cluster: str, node: str, at: datetime) -> Notification:
+    text = f"This is a test by `shoal notify test {receiver}`: messages arrive."
+    return Notification(
+        id=_notification_id(receiver, at),
+        type="test",
+        cluster=cluster,
+        node=node,
+        time=at,
+        title="Shoal: a test",
+        text=text,
+    )
+
+
+def build_notification(receiver: str, said: Mapping[str, Alert], cluster: str, node: str, at: datetime) -> Notification:
+    """Build the notification for the new and resolved alerts in `said`. `receiver` is the receiver's ID."""
+    faults = [fault for fault in said.values() if not fault.told]
+    healed = [fault for fault in said.values() if fault.end]
+    lines = [*_firing_lines(faults), *_resolved_lines(healed)]
+    count = len({fault.key for fault in (*faults, *healed)}) - 1
+    more = f" (and {count} more)" if count else ""
+    first = faults[0].text if faults else healed[0].end
+    return Notification(
+        id=_notification_id(receiver, *((fault.key, fault.since, fault.level, fault.end) for fault in said.values())),
+        type="fault" if faults else "healed",
+        cluster=cluster,
+        node=node,
+        time=at,
+        title=_single_line(f"Shoal: {first}", _MAX_TITLE_LENGTH - len(more)) + more,
+        text="\n".join(lines),
+        faults=faults,
+        healed=healed,
+    )
+
+
+def _notification_id(*parts: object) -> str:
+    return hashlib.sha256(repr(parts).encode()).hexdigest()[:24]
+
+
+def _firing_lines(faults: Sequence[Alert]) -> Iterator[str]:
+    for fault in faults[:MAX_LISTED_ALERTS]:
+        yield _single_line(fault.text)
+        if fault.next:
+            yield f"  next: {_single_line(fault.next)}"
+    if len(faults) > MAX_LISTED_ALERTS:
+        yield f"and {len(faults) - MAX_LISTED_ALERTS} more faults: `shoal doctor` names them"
+
+
+def _resolved_lines(healed: Sequence[Alert]) -> Iterator[str]:
+    for fault in healed[:MAX_LISTED_ALERTS]:
+        yield _single_line(fault.end)
+    if len(healed) > MAX_LISTED_ALERTS:
+        yield f"and {len(healed) - MAX_LISTED_ALERTS} more are over"
+
+
+def _single_line(text: str, longest: int = 300) -> str:
+    line = sanitize_line(text)
+    return line if len(line) <= longest else line[: longest - 1] + "…"
+
+
+def build_http_request(form: str, target: Destination, message: Notification) -> tuple[URL, Any]:
+    """Return the URL and the JSON payload to post."""
+    if form == SLACK:
+        return target.url, {"text": _format_chat(message)}
+    if form == NTFY:
+        return _build_ntfy_request(target.url, message)
+    return target.url, message
+
+
+def _format_chat(message: Notification) -> str:
+    said = message.text.translate(_CHAT_ESCAPES)
+    said = said if len(said) <= _MAX_CHAT_LENGTH else said[: _MAX_CHAT_LENGTH - 1] + "…"
+    return f"Shoal, told by {_single_line(message.node).translate(_CHAT_ESCAPES)}:\n```\n{said}\n```"
+
+
+def _build_ntfy_request(url: URL, message: Notification) -> tuple[URL, dict[str, Any]]:
+    """Build an ntfy request. Its JSON API is at the root URL and takes the topic in the payload."""
+    priority, tag = (4, "warning") if message.type == "fault" else (3, "white_check_mark")
+    text = {"title": message.title, "message": message.text[:_MAX_CHAT_LENGTH], "priority": priority, "tags": [tag]}
+    return url.parent, {"topic": url.name, **text}
+
+
+def build_email(target: Destination, message: Notification) -> bytes:
+    made = EmailMessage(policy=_EMAIL_POLICY)
+    made["From"], made["To"], made["Subject"] = target.sender, ", ".join(target.to), message.title
+    made["Date"] = format_datetime(message.time)
+    made["Message-ID"] = f"<{message.id}@shoal.invalid>"
+    made["Auto-Submitted"] = "auto-generated"
+    made.set_content(f"{message.text}\n\nTold by {_single_line(message.node)} of cluster {message.cluster}\n")
+    return made.as_bytes()

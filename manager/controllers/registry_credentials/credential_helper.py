@@ -1,0 +1,142 @@
+"""Runs Docker credential helpers (docker-credential-HELPER) to get the current password for a registry.
+
+A helper runs on the calling manager's node as a dedicated unprivileged user, with only PATH, HOME and the configured variables in
+its environment. It is looked up on the daemon's PATH, so an admin can select an installed executable but cannot supply one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import shutil
+import tempfile
+from asyncio.subprocess import PIPE
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import IO
+
+import msgspec
+
+from common.api.parse import encode_header
+from common.errors import InvalidArgument, NotFound, ShoalError
+from common.text.image_reference import DEFAULT_DOMAIN
+
+HELPER_UID = 61000  # unused by distributions and systemd; with a shared UID, other processes could read the environment
+HELPER_TIMEOUT = 30.0  # seconds
+MAX_OUTPUT_BYTES = 1 << 16
+_HELPER_NAME_PATTERN = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
+_DOCKER_HUB_URL = "https://index.docker.io/v1/"  # Docker Hub's address as helpers expect it
+_TOKEN_USERNAME = "<token>"  # username that marks an identity token
+_SETPRIV_OPTIONS = (
+    "--reuid",
+    str(HELPER_UID),
+    "--regid",
+    str(HELPER_UID),
+    "--clear-groups",
+    "--no-new-privs",
+    "--inh-caps=-all",
+)
+
+
+class _HelperResponse(msgspec.Struct, rename="pascal"):
+    username: str = ""
+    secret: str = ""
+
+
+def validate_helper_name(name: str) -> str:
+    """Return `name` if it is a valid helper name. Raises InvalidArgument."""
+    if not _HELPER_NAME_PATTERN.fullmatch(name):
+        raise InvalidArgument(
+            f"invalid helper {name[:100]!r}: for the program docker-credential-ecr-login it is ecr-login"
+        )
+    return name
+
+
+async def fetch_credentials(name: str, registry: str, environment: Mapping[str, str]) -> str:
+    """Run a helper and return the credentials as an X-Registry-Auth header. Raises ShoalError."""
+    program = f"docker-credential-{validate_helper_name(name)}"
+    if (path := shutil.which(program)) is None:
+        raise NotFound(f"the program {program} is not there: install it on all managers' nodes")
+    with tempfile.TemporaryDirectory(prefix="shoal-helper-") as home:
+        os.chown(home, HELPER_UID, HELPER_UID)
+        code, said = await _run_helper(
+            [path, "get"], _DOCKER_HUB_URL if registry == DEFAULT_DOMAIN else registry, home, environment
+        )
+        if code:
+            why = _read_ecr_error(Path(home)) or said.decode(errors="replace").strip()
+            raise ShoalError(f"{program} failed: {why[-300:] or f'exit code {code}'}")
+    return _parse_response(program, registry, said)
+
+
+def _read_ecr_error(home: Path) -> str:
+    """Return the last error in the ECR helper's log, which is deleted with `home`.
+
+    That helper prints "credentials not found" for every failure and writes the real cause only to its log.
+    """
+    file = home.resolve() / ".ecr/log/ecr-login.log"
+    if file.resolve() != file or not file.is_file():
+        return ""
+    with file.open(errors="replace") as log:
+        errors = re.findall(r' error="(.*)"', log.read(MAX_OUTPUT_BYTES))
+    return str(errors[-1]) if errors else ""
+
+
+def _parse_response(program: str, registry: str, said: bytes) -> str:
+    try:
+        found = msgspec.json.decode(said, type=_HelperResponse)
+    except msgspec.MsgspecError:
+        raise ShoalError(f"{program} answered no JSON with a user name and a password") from None
+    if not found.secret:
+        raise ShoalError(f"{program} has no password for {registry}")
+    if found.username == _TOKEN_USERNAME:
+        return encode_header({"identitytoken": found.secret, "serveraddress": registry})
+    return encode_header({"username": found.username, "password": found.secret, "serveraddress": registry})
+
+
+async def _run_helper(command: list[str], given: str, home: str, environment: Mapping[str, str]) -> tuple[int, bytes]:
+    """Run a helper and return its exit code and stdout, or its stderr if stdout is empty.
+
+    Its process group is killed afterward. Raises ShoalError.
+    """
+    with tempfile.TemporaryFile() as complaints:
+        code, said = await _run_unprivileged(command, given, home, environment, complaints)
+        complaints.seek(0)
+        return code, said or complaints.read(MAX_OUTPUT_BYTES)
+
+
+async def _run_unprivileged(
+    command: list[str], given: str, home: str, environment: Mapping[str, str], complaints: IO[bytes]
+) -> tuple[int, bytes]:
+    env = {"PATH": os.environ.get("PATH", os.defpath), "HOME": home, **environment}
+    process = await asyncio.create_subprocess_exec(
+        "setpriv",
+        *_SETPRIV_OPTIONS,
+        *command,
+        env=env,
+        cwd=home,
+        stdin=PIPE,
+        stdout=PIPE,
+        stderr=complaints,
+        start_new_session=True,
+    )
+    assert process.stdin is not None
+    assert process.stdout is not None
+    try:
+        async with asyncio.timeout(HELPER_TIMEOUT):
+            with suppress(ConnectionError):  # the helper may exit without reading stdin
+                process.stdin.write(given.encode())
+                process.stdin.write_eof()
+            said = b""
+            while len(said) <= MAX_OUTPUT_BYTES and (more := await process.stdout.read(MAX_OUTPUT_BYTES)):
+                said += more
+            if len(said) > MAX_OUTPUT_BYTES:
+                raise ShoalError(f"{command[0]} answered more than {MAX_OUTPUT_BYTES} bytes")
+            return await process.wait(), said
+    except TimeoutError:
+        raise ShoalError(f"{command[0]} did not answer within {HELPER_TIMEOUT:.0f} seconds") from None
+    finally:
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, 9)
+        await process.wait()

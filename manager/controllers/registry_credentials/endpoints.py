@@ -1,0 +1,147 @@
+"""Admin endpoints that add, list and remove registry credentials. Passwords are never shown to users."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from common.api import http
+from common.api.parse import encode_header
+from common.auth import caller
+from common.auth.caller import DEPLOY
+from common.errors import Conflict, InvalidArgument, NotFound
+from common.ids import object_id
+from common.model import EPOCH, RegistryAccount, RegistryAccountSpec
+from common.model.base import Spec
+from common.model.feature_gates import REGISTRY_CREDENTIALS
+from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
+from common.text.image_reference import parse_reference, registry_domain
+from manager.api import serializers
+from manager.api.context import Context, Endpoints
+from manager.controllers.registry_credentials import credential_helper
+from manager.controllers.registry_credentials.refresher import LogIn
+from manager.state.cluster_credentials import (
+    RegistryLogin,
+    auth_headers_by_registry,
+    find_registry_credentials,
+    seal_registry_login,
+)
+from manager.store.base import Change, Delete, Put, View
+from manager.validation.version_skew import check_managers_support
+
+PATH = "/shoal/v1/cluster/accounts"
+MAX_REGISTRIES = 50
+
+
+class RegistryLoginRequest(Spec, frozen=True, kw_only=True):
+    """A request to store either a username and password or a credential helper. `env` holds NAME=VALUE pairs for the helper."""
+
+    registry: str = ""
+    username: str = ""
+    password: str = ""
+    helper: str = ""
+    env: list[str] = []
+    shared: bool = False
+
+
+class RegistryCredentialsApi(Endpoints):
+    """Serves registry credentials. `log_in` verifies credentials against their registry."""
+
+    def __init__(self, context: Context, log_in: LogIn) -> None:
+        super().__init__(context)
+        self._log_in = log_in
+
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.get(PATH, self.list),
+            web.post(PATH, self.create),
+            web.delete(f"{PATH}/{{name}}", self.remove),
+            web.get(REGISTRY_CREDENTIALS_PATH, self.get_auth_headers),
+        ]
+
+    async def list(self, _: web.Request) -> web.Response:
+        found = sorted(self._context.view.all(RegistryAccount), key=lambda account: account.spec.name)
+        return http.json_response([_credentials_json(account) for account in found])
+
+    async def create(self, request: web.Request) -> web.Response:
+        """Store credentials, replacing any existing ones for the same registry."""
+        wish = await http.read_json(request, RegistryLoginRequest)
+        spec, environment = _spec_from_request(wish), _parse_env(wish.env)
+        login = await self._verify_login(wish, spec.name, environment)
+        vault, new = self._context.vault, object_id()
+
+        def build(view: View) -> tuple[Sequence[Change], str]:
+            known = find_registry_credentials(view, spec.name)
+            if known is None and view.count(RegistryAccount) >= MAX_REGISTRIES:
+                raise Conflict(
+                    f"there are accounts for {MAX_REGISTRIES} registries already, and no more are possible: remove one"
+                )
+            check_managers_support(view, REGISTRY_CREDENTIALS, "accounts for registries")
+            made = replace(known or RegistryAccount(id=new, spec=spec), spec=spec, trouble="", failing_since=EPOCH)
+            return [Put(replace(made, sealed=seal_registry_login(vault, made.id, login)))], made.id
+
+        return http.json_response({"ID": await self._context.transact(build), "Registry": spec.name}, 201)
+
+    async def _verify_login(
+        self, wish: RegistryLoginRequest, registry: str, environment: dict[str, str]
+    ) -> RegistryLogin:
+        """Log in and return the credentials to store. An identity token from the registry replaces the password. Raises ShoalError."""
+        if wish.helper:
+            header = await credential_helper.fetch_credentials(wish.helper, registry, environment)
+            await self._log_in(header)
+            return RegistryLogin(header=header, environment=environment)
+        account = {"username": wish.username, "password": wish.password, "serveraddress": registry}
+        if token := await self._log_in(encode_header(account)):
+            account = {"username": wish.username, "identitytoken": token, "serveraddress": registry}
+        return RegistryLogin(header=encode_header(account))
+
+    async def remove(self, request: web.Request) -> web.Response:
+        name = registry_domain(request.match_info["name"])
+
+        def build(view: View) -> tuple[Sequence[Change], None]:
+            if (account := find_registry_credentials(view, name)) is None:
+                raise NotFound(f"the cluster has no account for {name}: `shoal registry accounts` shows all")
+            return [Delete(account)], None
+
+        return await self._commit_and_respond(build)
+
+    async def get_auth_headers(self, _: web.Request) -> web.Response:
+        """Return the auth headers that the caller's services are allowed to use, so that the local daemon can resolve image digests."""
+        confined = caller.current().role == DEPLOY
+        known = [one for one in self._context.store.view().all(RegistryAccount) if one.spec.shared or not confined]
+        return http.json_response(auth_headers_by_registry(self._context.vault.unseal, known))
+
+
+def _spec_from_request(wish: RegistryLoginRequest) -> RegistryAccountSpec:
+    """Validate the request and return its spec. Raises InvalidArgument."""
+    name = registry_domain(wish.registry)
+    with suppress(InvalidArgument):
+        if parse_reference(f"{name}/image").domain != name:
+            name = ""
+    if not name or " " in name:
+        raise InvalidArgument(f"invalid registry {wish.registry[:100]!r}: it looks like registry.example.com:5000")
+    if wish.helper and (wish.username or wish.password):
+        raise InvalidArgument("a helper tells the user name and the password: leave them out")
+    if wish.env and not wish.helper:
+        raise InvalidArgument("variables are for a helper: name one")
+    variables = sorted(_parse_env(wish.env))
+    helped = credential_helper.validate_helper_name(wish.helper) if wish.helper else ""
+    return RegistryAccountSpec(
+        name=name, username=wish.username, helper=helped, variables=variables, shared=wish.shared
+    )
+
+
+def _parse_env(env: Sequence[str]) -> dict[str, str]:
+    """Parse NAME=VALUE pairs. Raises InvalidArgument."""
+    pairs = [text.partition("=") for text in env]
+    if any(not name or not equals or "\0" in value for name, equals, value in pairs):
+        raise InvalidArgument("Env takes NAME=VALUE")
+    return {name: value for name, _, value in pairs}
+
+
+def _credentials_json(account: RegistryAccount) -> serializers.Json:
+    plain = serializers.to_json(replace(account, sealed=b""))
+    return plain | {"Trouble": account.trouble}

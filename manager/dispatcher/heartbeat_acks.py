@@ -1,0 +1,82 @@
+"""Acknowledges the heartbeats that renew a worker's fencing lease (docs/internals/storage.md).
+
+A deposed leader may not know yet that it was replaced. A timestamped heartbeat is therefore acknowledged only after the leader
+has recorded it and a quorum has then confirmed that leader's term. This guarantees that no leader measures the node's failover
+timeout from an earlier time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+
+from common.errors import NoSpace, Unavailable
+from common.model import VolumeHome
+from manager.dispatcher.remote.managers import LeaderHeartbeatAck
+from manager.store.base import Store
+
+CONFIRM_INTERVAL = 0.7  # seconds
+
+
+class SessionHeartbeat:
+    """Tracks one session's heartbeat timestamps, which use the worker's clock and are 0 if unset.
+
+    `acked_at` is valid only for a manager whose view has reached `revision`.
+    """
+
+    def __init__(self) -> None:
+        self.sent_at = self.acked_at = 0.0
+        self.revision = 0
+
+
+class HeartbeatAcks:
+    def __init__(self, store: Store, clock: Callable[[], float]) -> None:
+        self._store = store
+        self._clock = clock
+        self._confirmed = (0, 0.0)  # last term confirmed by a quorum, and when
+        self._pending: set[SessionHeartbeat] = set()
+        self._awaiting_quorum: deque[tuple[LeaderHeartbeatAck, Mapping[SessionHeartbeat, float]]] = deque()
+
+    def record_heartbeat(self, sign: SessionHeartbeat, at: float) -> None:
+        """Record the timestamp of a worker's heartbeat."""
+        sign.sent_at = at
+        self._pending.add(sign)
+
+    def take_pending(self) -> Mapping[SessionHeartbeat, float]:
+        """Return and clear the heartbeats recorded since the last call, for forwarding to the leader."""
+        news, self._pending = self._pending, set()
+        return {sign: sign.sent_at for sign in news}
+
+    def record_leader_receipt(self, news: Mapping[SessionHeartbeat, float], hearing: LeaderHeartbeatAck | None) -> None:
+        """Process the leader's response to a batch from `take_pending`. `hearing` is None if the leader runs an older release."""
+        if hearing is None or not hearing.term:
+            return
+        self._awaiting_quorum.append((hearing, news))
+        while self._awaiting_quorum and self._awaiting_quorum[0][0].term != hearing.term:
+            self._awaiting_quorum.popleft()
+        while self._awaiting_quorum and self._awaiting_quorum[0][0].heard <= hearing.led:
+            heard, signs = self._awaiting_quorum.popleft()
+            for sign, at in signs.items():
+                sign.acked_at, sign.revision = at, heard.revision
+
+    def make_receipt(self) -> LeaderHeartbeatAck:
+        """Return this leader's receipt for heartbeats that it has just recorded."""
+        term = self._store.term()
+        led = self._confirmed[1] if self._confirmed[0] == term else 0.0
+        return LeaderHeartbeatAck(term, self._clock(), led, self._store.view().revision)
+
+    async def run(self) -> None:
+        """Periodically confirm leadership with a quorum, while this manager is the leader and any volume placement exists."""
+        while True:
+            await self._store.wait_for_leadership(True)
+            while self._store.is_leader():
+                if self._store.view().count(VolumeHome):
+                    await self._confirm_leadership()
+                await asyncio.sleep(CONFIRM_INTERVAL)
+
+    async def _confirm_leadership(self) -> None:
+        asked = self._clock()
+        with suppress(Unavailable, NoSpace):
+            self._confirmed = await self._store.confirm_leadership(), asked

@@ -1,0 +1,242 @@
+"""Serves the blob index. Only the leader keeps it, so that each blob has one download chain per cluster.
+
+Workers send reports and source requests over their sessions, and followers forward both to the leader. The index is not in the
+store, so after an election all workers report their blobs again (wire.Recount). Requests wait for these reports, so that the
+nodes do not all fall back to the upstream registry together. They do fall back if no leader is reachable for LEADER_WAIT_TIMEOUT.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TypeVar
+
+import msgspec
+from aiohttp import web
+
+from common.api import http
+from common.auth import grants
+from common.errors import InvalidArgument, ShoalError, Unavailable
+from common.model import Cluster, Node
+from common.protocol import wire
+from manager.dispatcher.p2p.index import BlobIndex, SourceChoice
+from manager.dispatcher.remote.managers import RemoteManagers
+from manager.store.base import Store
+
+REPORT_PATH, SOURCE_PATH, HOLDERS_PATH = "/shoal/v1/content/holds", "/shoal/v1/content/ask", "/shoal/v1/content/holders"
+LEADER_POLL_INTERVAL = 0.25  # seconds
+BATCH_DELAY = 0.02  # seconds to collect reports before forwarding them
+LEADER_REQUEST_TIMEOUT = 5.0  # seconds
+LEADER_WAIT_TIMEOUT = 5.0  # seconds; also the leaderless time after which requests stop waiting
+INDEX_WARMUP_PERIOD = 2.5  # seconds for workers to report to a new leader
+MAX_PENDING_REPORTS = 10_000  # on overflow, all workers are asked to report again
+MAX_MESSAGE_SIZE = 64 << 20  # bytes, between managers
+MISDIRECTED_REQUEST = 421  # returned by a manager that is not the leader
+
+T = TypeVar("T")
+
+
+class ForwardedReports(msgspec.Struct, frozen=True):
+    """Holds the (node ID, report) pairs that are forwarded to the leader, in order of arrival."""
+
+    messages: list[tuple[str, wire.Holds]]
+
+
+class ForwardedSourceRequest(msgspec.Struct, frozen=True):
+    node_id: str
+    question: wire.BlobSourceRequest
+
+
+class BlobTracker:
+    """Tracks which nodes have which blobs. `recount` makes this manager's workers report all their blobs again. `clock` is monotonic."""
+
+    def __init__(
+        self,
+        store: Store,
+        others: RemoteManagers,
+        cluster_key: Callable[[], bytes],
+        recount: Callable[[], None],
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._store = store
+        self._other_managers = others
+        self._cluster_key = cluster_key
+        self._request_inventories = recount
+        self._clock = clock
+        self._index = BlobIndex(lambda node_id: bool(self._peer_address(node_id)))
+        self._pending_reports: list[tuple[str, wire.Holds]] = []
+        self._has_pending = asyncio.Event()
+        self._synced_leader: str | None = None  # the leader that has the reports of this manager's workers
+        self._leader_seen_at = clock()  # when a leader was last known
+        self._warmup_deadline = 0.0  # when all workers should have reported to the new leader
+
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.post(REPORT_PATH, self._serve_reports),
+            web.post(SOURCE_PATH, self._serve_source_request),
+            web.get(HOLDERS_PATH, self._serve_holders),
+        ]
+
+    def grant_key(self, node_id: str) -> bytes:
+        salt = next((cluster.grant_salt for cluster in self._store.view().all(Cluster)), b"")
+        key = self._cluster_key()
+        return grants.derive_grant_key(key, node_id, salt) if key else b""
+
+    def handle_report(self, node_id: str, message: wire.Holds) -> None:
+        """Apply a worker's blob report, or queue it for the leader."""
+        if self._check_leadership():
+            self._apply_report(node_id, message)
+        elif len(self._pending_reports) < MAX_PENDING_REPORTS:
+            self._pending_reports.append((node_id, message))
+            self._has_pending.set()
+        else:
+            self._synced_leader = None
+
+    async def find_source(self, node_id: str, question: wire.BlobSourceRequest) -> wire.BlobSourceReply:
+        """Return the leader's response to a worker's source request. If there is no leader, direct the worker to the upstream."""
+        self._check_leadership()
+        asked = self._clock()
+        while self._clock() < min(asked, self._leader_seen_at) + LEADER_WAIT_TIMEOUT:
+            with suppress(ShoalError, msgspec.MsgspecError):
+                return await self._query_leader(ForwardedSourceRequest(node_id, question))
+            await asyncio.sleep(LEADER_POLL_INTERVAL)
+        return wire.BlobSourceReply(id=question.id, upstream=question.upstream)
+
+    async def _query_leader(self, asked: ForwardedSourceRequest) -> wire.BlobSourceReply:
+        if self._check_leadership():
+            return await self._choose_source(asked)
+        answer = await self._other_managers.call_leader(
+            "POST", SOURCE_PATH, msgspec.msgpack.encode(asked), LEADER_REQUEST_TIMEOUT
+        )
+        return msgspec.msgpack.decode(answer, type=wire.BlobSourceReply)
+
+    async def holders(self, digest: bytes) -> list[str]:
+        """Return the IDs of the live nodes that have the complete blob. Raises Unavailable if no leader is reachable."""
+        if self._check_leadership():
+            return self._index.holders(digest)
+        answer = await self._other_managers.call_leader(
+            "GET", f"{HOLDERS_PATH}?digest={digest.hex()}", b"", LEADER_REQUEST_TIMEOUT
+        )
+        return msgspec.json.decode(answer, type=list[str])
+
+    async def run(self) -> None:
+        """Forward worker reports to the leader, and request full reports after each leader change."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._forward_reports(), name="pass on who holds what")
+            group.create_task(self._watch_leader(), name="leader of the shared cache")
+
+    async def _watch_leader(self) -> None:
+        while True:
+            self._check_leadership()
+            await asyncio.sleep(LEADER_POLL_INTERVAL)
+
+    def _check_leadership(self) -> bool:
+        """Return whether this manager is the leader. If the leader has changed, reset the index and request full reports."""
+        leader, now = self._other_managers.leader(), self._clock()
+        if leader != self._synced_leader:
+            self._index.clear()
+            self._pending_reports.clear()
+            self._synced_leader = leader
+            self._warmup_deadline = now + (INDEX_WARMUP_PERIOD if self._store.view().count(Node) > 1 else 0.0)
+            if leader is not None:
+                self._request_inventories()
+        if leader is not None:
+            self._leader_seen_at = now
+        return leader == ""
+
+    async def _forward_reports(self) -> None:
+        while True:
+            await self._has_pending.wait()
+            await asyncio.sleep(BATCH_DELAY)
+            self._has_pending.clear()
+            messages, self._pending_reports = self._pending_reports, []
+            try:
+                await self._other_managers.call_leader(
+                    "POST", REPORT_PATH, msgspec.msgpack.encode(ForwardedReports(messages)), LEADER_REQUEST_TIMEOUT
+                )
+            except Unavailable:
+                await asyncio.sleep(LEADER_REQUEST_TIMEOUT)
+                if not self._check_leadership():
+                    self._synced_leader = None  # forces full reports, which replace the lost ones
+
+    def _apply_report(self, node_id: str, message: wire.Holds) -> None:
+        for digest in message.lost:
+            self._index.remove_holder(node_id, digest)
+        for public, digests in ((True, message.public), (False, message.private)):
+            for digest in digests:
+                self._index.add_holder(node_id, digest, public=public)
+        self._index.record_downloads(node_id, message.receiving, self._clock())
+
+    async def _choose_source(self, asked: ForwardedSourceRequest) -> wire.BlobSourceReply:
+        """Choose a source.
+
+        A new leader first waits for reports about an unknown blob. Raises Unavailable if it loses leadership while waiting.
+        """
+        question = asked.question
+        while self._clock() < self._warmup_deadline and question.digest not in self._index:
+            await asyncio.sleep(LEADER_POLL_INTERVAL)
+            if not self._check_leadership():
+                raise Unavailable("another manager leads now")
+        choice = self._index.choose_source(
+            asked.node_id,
+            question.digest,
+            self._clock(),
+            proved=question.proved,
+            public=question.public,
+            avoid=question.avoid,
+            upstream=question.upstream,
+            joins=question.joins,
+        )
+        return self._build_reply(choice, asked.node_id, question)
+
+    def _build_reply(self, choice: SourceChoice, asker: str, question: wire.BlobSourceRequest) -> wire.BlobSourceReply:
+        if not choice.node:
+            return wire.BlobSourceReply(id=question.id, upstream=choice.upstream)
+        key = self.grant_key(choice.node)
+        grant = grants.issue_grant(key, asker, question.digest, proved=question.proved, now=time.time())
+        return wire.BlobSourceReply(
+            id=question.id, node_id=choice.node, address=self._peer_address(choice.node), grant=grant
+        )
+
+    def grant_source(self, node_id: str, asker: str, digest: str) -> wire.BlobSourceReply:
+        """Return a reply that lets `asker` fetch a blob from a node known to have it. The address is empty if that node is unavailable."""
+        question = wire.BlobSourceRequest(id="", digest=bytes.fromhex(digest.removeprefix("sha256:")), proved=True)
+        return self._build_reply(SourceChoice(node=node_id), asker, question)
+
+    def _peer_address(self, node_id: str) -> str:
+        node = self._store.view().get(Node, node_id)
+        return node.description.peers if node is not None and node.status.state == "ready" else ""
+
+    # -- requests from other managers
+
+    async def _serve_reports(self, request: web.Request) -> web.Response:
+        told = await _decode_body(request, ForwardedReports)
+        if not self._check_leadership():
+            return http.empty_response(MISDIRECTED_REQUEST)
+        for node_id, message in told.messages:
+            self._apply_report(node_id, message)
+        return http.empty_response()
+
+    async def _serve_source_request(self, request: web.Request) -> web.Response:
+        asked = await _decode_body(request, ForwardedSourceRequest)
+        if not self._check_leadership():
+            return http.empty_response(MISDIRECTED_REQUEST)
+        return web.Response(body=msgspec.msgpack.encode(await self._choose_source(asked)))
+
+    async def _serve_holders(self, request: web.Request) -> web.Response:
+        if not self._check_leadership():
+            return http.empty_response(MISDIRECTED_REQUEST)
+        try:
+            digest = bytes.fromhex(request.query.get("digest", ""))
+        except ValueError:
+            raise InvalidArgument("the parameter digest is no hexadecimal number") from None
+        return http.json_response(self._index.holders(digest))
+
+
+async def _decode_body(request: web.Request, kind: type[T]) -> T:
+    try:
+        return msgspec.msgpack.decode(await http.read_large_body(request, MAX_MESSAGE_SIZE), type=kind)
+    except msgspec.MsgspecError as error:
+        raise InvalidArgument(f"invalid message: {error}") from None

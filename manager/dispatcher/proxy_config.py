@@ -1,0 +1,94 @@
+"""Builds what the proxies need in addition to service endpoints: certificates and their keys, basic auth credentials and error pages."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterable, Iterator
+
+from common.errors import InvalidArgument
+from common.model import Certificate, Cluster, Config, Secret, Service, WebCertificate, WebConfig
+from common.protocol.wire import WebSettings
+from common.web.service_routes import all_routes, route_file_ids
+from manager.store.base import ObjectChange, View
+
+SETTINGS_ID = "cluster"  # the only key in Assignments.web
+
+
+def build_proxy_settings(view: View, reveal: Callable[[Secret], Secret]) -> WebSettings | None:
+    """Return the proxy settings, or None if no service has a route."""
+    if not any(view.sizes(Service, "web")):
+        return None
+    config = next((cluster.web for cluster in view.all(Cluster)), WebConfig())
+    given = [address for service in services_with_routes(view) for address in service.spec.web]
+    secrets = [view.get(Secret, id) for id in dict.fromkeys(address.accounts for address in given if address.accounts)]
+    configs = [view.get(Config, id) for id in dict.fromkeys(id for address in given for id in address.errors.values())]
+    return WebSettings(
+        mark=cluster_marker(view),
+        thumbprint=config.thumbprint,
+        trusted=config.trusted,
+        proxy_protocol=config.proxy_protocol,
+        accounts={secret.id: reveal(secret).spec.data for secret in secrets if secret},
+        pages={config.id: config.spec.data for config in configs if config},
+    )
+
+
+def cluster_marker(view: View) -> str:
+    """Return a token that lets a client verify that it reached this cluster, without revealing the cluster ID."""
+    id = next((cluster.id for cluster in view.all(Cluster)), "")
+    return hashlib.sha256(f"web addresses of {id}".encode()).hexdigest()[:32]
+
+
+def load_certificate(
+    view: View, id: str, reveal: Callable[[Secret], Secret], unseal: Callable[[str, bytes], bytes]
+) -> Certificate | None:
+    """Return a certificate with its key. `id` identifies a cluster-managed certificate or a secret that a route refers to."""
+    known = view.get(WebCertificate, id)
+    if known is not None:
+        key = unseal(id, known.sealed_key).decode() if known.chain else ""
+        return Certificate(names=known.spec.names, chain=known.chain, key=key) if key else None
+    secret = view.get(Secret, id)
+    return _parse_user_certificate(reveal(secret).spec.data) if secret and id in certificate_secret_ids(view) else None
+
+
+def certificate_secret_ids(view: View) -> Iterator[str]:
+    """Yield the IDs of the secrets that hold user-provided certificates."""
+    for service in services_with_routes(view):
+        yield from (address.certificate for address in service.spec.web if address.certificate)
+
+
+def services_with_routes(view: View) -> Iterable[Service]:
+    found = (service for address in view.sizes(Service, "web") for service in view.find(Service, "web", address))
+    return {service.id: service for service in found}.values()
+
+
+def affected_ids(changed: ObjectChange) -> Iterable[str]:
+    """Return the IDs of the certificates that a change may affect, and `SETTINGS_ID` if it may affect the settings."""
+    before, after = changed.before, changed.after
+    match changed.object:
+        case WebCertificate(id=id):
+            return (id,)
+        case Cluster():
+            webs = [object.web for object in (before, after) if isinstance(object, Cluster)]
+            return (SETTINGS_ID,) if len(webs) < 2 or webs[0] != webs[1] else ()
+        case Service():
+            specs = [object.spec for object in (before, after) if isinstance(object, Service)]
+            if len(specs) == 2 and all_routes(specs[0]) == all_routes(specs[1]):
+                return ()
+            files = dict.fromkeys(id for spec in specs for id in route_file_ids(spec))
+            return (*files, SETTINGS_ID) if any(all_routes(spec) for spec in specs) else ()
+    return ()
+
+
+def _parse_user_certificate(data: bytes) -> Certificate | None:
+    """Parse a PEM file that holds a chain and its key. Return None if it is invalid, which the route listing reports."""
+    from cryptography import x509  # imported lazily to save memory
+
+    from common.identity.x509_utils import certificate_to_pem, load_chain_and_key, private_key_to_pem
+
+    try:
+        chain, key = load_chain_and_key(data.decode())
+        names = chain[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except (InvalidArgument, ValueError, x509.ExtensionNotFound):
+        return None
+    own = names.get_values_for_type(x509.DNSName)
+    return Certificate(names=own, chain="".join(map(certificate_to_pem, chain)), key=private_key_to_pem(key))

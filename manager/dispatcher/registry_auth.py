@@ -1,0 +1,36 @@
+"""Provides the registry credentials for a service's images. Only the nodes that run the service's tasks receive them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from common.model import RegistryAccount, Service
+from common.protocol.wire import ServiceCredentials
+from manager.state import cluster_credentials, pull_credentials
+from manager.store.base import View
+
+
+def has_credentials(view: View, service: Service) -> bool:
+    return bool(service.account or cluster_credentials.credentials_for_service(view, service))
+
+
+def credentials_for_service(
+    view: View, service: Service, unseal: cluster_credentials.Unseal
+) -> ServiceCredentials | None:
+    """Return the service's decrypted credentials, or None if it has none. Raises Unavailable."""
+    if not has_credentials(view, service):
+        return None
+    known = cluster_credentials.auth_headers_by_registry(
+        unseal, cluster_credentials.credentials_for_service(view, service)
+    )
+    own = unseal(pull_credentials.credentials_seal_id(service.id), service.account).decode() if service.account else ""
+    first = next(cluster_credentials.image_registries(service.spec), "")
+    return ServiceCredentials(id=service.id, header=own or known.get(first, ""), registries=known)
+
+
+def affected_services(view: View, account: RegistryAccount) -> Iterator[str]:
+    """Yield the IDs of the services that use these credentials. Credentials change rarely, so a full scan is acceptable."""
+    for service in view.all(Service):
+        specs = (service.spec, service.previous_spec)
+        if any(account.spec.name in cluster_credentials.image_registries(spec) for spec in specs if spec):
+            yield service.id

@@ -1,0 +1,112 @@
+"""Sends requests to a worker over its session and routes each response back to the caller."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Iterator
+from contextlib import contextmanager
+from typing import Generic, TypeVar
+
+import msgspec
+
+from common.errors import InvalidArgument, Unavailable
+from common.ids import object_id
+from common.protocol.wire import (
+    LOG_WINDOW,
+    LoadReport,
+    LoadRequest,
+    LogCancel,
+    LogChunk,
+    LogMore,
+    LogRequest,
+    NetworkReport,
+    NetworkRequest,
+)
+
+LogControlMessage = LogRequest | LogMore | LogCancel
+NETWORK_CHECK_TIMEOUT = 60.0  # seconds
+LOAD_QUERY_TIMEOUT = 5.0  # seconds
+RequestT = TypeVar("RequestT", bound=NetworkRequest | LoadRequest)
+ResponseT = TypeVar("ResponseT", bound=NetworkReport | LoadReport)
+
+
+class LogStreams:
+    """Multiplexes the task log streams of one session."""
+
+    def __init__(self, send: Callable[[LogControlMessage], None]) -> None:
+        self._send = send
+        self._open: dict[str, asyncio.Queue[LogChunk]] = {}
+
+    def receive(self, chunk: LogChunk) -> None:
+        """Queue a chunk for its reader. Raises InvalidArgument if the worker exceeds the flow control window."""
+        queue = self._open.get(chunk.id)
+        if queue is not None and queue.qsize() > LOG_WINDOW:
+            raise InvalidArgument(f"more than {LOG_WINDOW} chunks of one log at once")
+        if queue is not None:
+            queue.put_nowait(chunk)
+
+    def close(self) -> None:
+        """End all open streams with an error, because the session has closed."""
+        for id, queue in self._open.items():
+            queue.put_nowait(LogChunk(id=id, end=True, error="the connection to the task's node was lost", lost=True))
+
+    async def read(self, options: LogRequest) -> AsyncGenerator[LogChunk, None]:
+        """Yield the chunks of one log, including the final chunk."""
+        request = msgspec.structs.replace(options, id=object_id())
+        with self._stream(request) as queue:
+            while True:
+                chunk = await queue.get()
+                yield chunk
+                if chunk.end:
+                    return
+                self._send(LogMore(id=request.id))
+
+    @contextmanager
+    def _stream(self, request: LogRequest) -> Iterator[asyncio.Queue[LogChunk]]:
+        queue = self._open[request.id] = asyncio.Queue()
+        self._send(request)
+        try:
+            yield queue
+        finally:
+            del self._open[request.id]
+            self._send(LogCancel(id=request.id))
+
+
+def node_unreachable_error(node_id: str) -> Unavailable:
+    return Unavailable(
+        f"node {node_id} is not connected to this manager: its logs cannot be read at the moment", ("node", node_id)
+    )
+
+
+class WorkerRpc(Generic[RequestT, ResponseT]):
+    """Tracks one session's pending requests of one type. `send` delivers a request, and `patience` is the response timeout in seconds."""
+
+    def __init__(self, send: Callable[[RequestT], None], patience: float) -> None:
+        self._send = send
+        self._timeout = patience
+        self._pending: dict[str, asyncio.Future[ResponseT]] = {}
+
+    async def call(self, request: RequestT) -> ResponseT:
+        """Send a request and return the response. Raises Unavailable on timeout or connection loss."""
+        asked = msgspec.structs.replace(request, id=object_id())
+        answer: asyncio.Future[ResponseT] = asyncio.get_running_loop().create_future()
+        self._pending[asked.id] = answer
+        self._send(asked)
+        try:
+            async with asyncio.timeout(self._timeout):
+                return await answer
+        except TimeoutError:
+            raise Unavailable(f"it did not answer within {self._timeout:.0f} seconds") from None
+        finally:
+            del self._pending[asked.id]
+
+    def receive(self, report: ResponseT) -> None:
+        answer = self._pending.get(report.id)
+        if answer is not None and not answer.done():
+            answer.set_result(report)
+
+    def close(self) -> None:
+        """Fail all pending requests, because the session has closed."""
+        for answer in self._pending.values():
+            if not answer.done():
+                answer.set_exception(Unavailable("the connection to it was lost"))

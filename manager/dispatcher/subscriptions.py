@@ -1,0 +1,267 @@
+"""Maps each store change to the nodes whose assignments it affects, in constant time per change and node.
+
+Nodes subscribe to the networks, secrets and configs that they use. Endpoints and peers are shared by many nodes, so they are
+cached until they change.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from typing import Protocol
+
+from msgspec.structs import replace
+
+from common.compose.unhealthy import keeps_running_unhealthy
+from common.model import (
+    Cluster,
+    Config,
+    Network,
+    Node,
+    RegistryAccount,
+    RegistryContent,
+    Secret,
+    Service,
+    Task,
+    TaskState,
+    Volume,
+    VolumeHome,
+)
+from common.protocol.wire import Peer, ServiceEndpoint, WebSettings
+from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
+from manager.state.specs import differs_only_in_files
+from manager.store.base import ObjectChange, View
+from manager.store.indices import networks_of_service
+
+
+class Subscriber(Protocol):
+    """Receives change notifications for one node's assignments."""
+
+    node_id: str
+
+    def mark_dirty(self, kind: str, id: str) -> None:
+        """Record that the object may have changed for this node."""
+
+    def close(self, reason: str) -> None: ...
+
+
+class SubscriptionIndex:
+    """Marks changed objects as dirty for the nodes that need them.
+
+    `reveal` decrypts a secret for a worker. `unseal` decrypts data stored in another object, given that object's ID.
+    """
+
+    def __init__(
+        self,
+        reveal: Callable[[Secret], Secret] = lambda secret: secret,
+        unseal: Callable[[str, bytes], bytes] = lambda id, sealed: sealed,
+    ) -> None:
+        self.unseal = unseal
+        self.reveal = reveal
+        self._nodes: dict[str, Subscriber] = {}
+        self._subscribers: defaultdict[tuple[str, str], dict[str, Subscriber]] = defaultdict(dict)
+        self._endpoints: dict[str, ServiceEndpoint | None] = {}
+        self._peers: dict[str, Peer | None] = {}
+        self._proxy_settings: list[WebSettings | None] = []  # cache; empty until first use
+
+    # -- subscriptions
+
+    def register(self, holder: Subscriber) -> None:
+        """Register `holder` for its node, and close the node's previous session."""
+        if (before := self._nodes.get(holder.node_id)) is not None:
+            before.close("the node began a new session")
+        self._nodes[holder.node_id] = holder
+
+    def unregister(self, holder: Subscriber) -> None:
+        if self._nodes.get(holder.node_id) is holder:
+            del self._nodes[holder.node_id]
+
+    def get(self, node_id: str) -> Subscriber | None:
+        return self._nodes.get(node_id)
+
+    def subscribe(self, kind: str, id: str, holder: Subscriber) -> None:
+        self._subscribers[kind, id][holder.node_id] = holder
+
+    def unsubscribe(self, kind: str, id: str, holder: Subscriber) -> None:
+        holders = self._subscribers[kind, id]
+        if holders.get(holder.node_id) is holder:
+            del holders[holder.node_id]
+        if not holders:
+            del self._subscribers[kind, id]
+
+    def endpoint(self, view: View, id: str) -> ServiceEndpoint | None:
+        """Return a service endpoint, which is cached for all nodes until it changes."""
+        if id not in self._endpoints:
+            self._endpoints[id] = endpoints.build_endpoint(view, id)
+        return self._endpoints[id]
+
+    def peer(self, view: View, id: str) -> Peer | None:
+        """Return a peer, which is cached for all nodes until it changes."""
+        if id not in self._peers:
+            self._peers[id] = peers.build_peer(view, id)
+        return self._peers[id]
+
+    def proxy_settings(self, view: View) -> WebSettings | None:
+        """Return the proxy settings, which are cached for all nodes until they change."""
+        if not self._proxy_settings:
+            self._proxy_settings.append(proxy_config.build_proxy_settings(view, self.reveal))
+        return self._proxy_settings[0]
+
+    # -- change propagation
+
+    def apply_change(self, view: View, changed: ObjectChange) -> None:
+        for id in proxy_config.affected_ids(changed):
+            if id == proxy_config.SETTINGS_ID:
+                self._proxy_settings.clear()
+            for holder in self._nodes.values():
+                holder.mark_dirty("web" if id == proxy_config.SETTINGS_ID else "certificates", id)
+        for name in backup_targets.affected_targets(view, changed):
+            for holder in self._nodes.values():
+                holder.mark_dirty("targets", name)
+        match changed.object:
+            case Task():
+                self._mark_task(changed)
+            case Service():
+                self._mark_service(view, changed)
+            case Network(id=id):
+                self._mark_network(view, id, changed)
+            case Secret(id=id):
+                self._mark_subscribers("secrets", id, id)
+            case Config(id=id):
+                self._mark_subscribers("configs", id, id)
+            case Node():
+                self._mark_node(view, changed)
+            case Cluster():
+                self._mark_cluster(changed)
+            case RegistryContent(id=id):
+                self._mark_content(id, changed)
+            case Volume(id=id):
+                for holder in self._nodes.values():
+                    holder.mark_dirty("volumes", id)
+            case VolumeHome():
+                self._mark_placement(changed)
+            case RegistryAccount():
+                for id in registry_auth.affected_services(view, changed.object):
+                    self._mark_credentials(view, id)
+
+    def _mark_task(self, changed: ObjectChange) -> None:
+        before, after = changed.before, changed.after
+        assert isinstance(before, Task | None)
+        assert isinstance(after, Task | None)
+        if not _only_status_changed(before, after):
+            for task in (before, after):
+                if task is not None and task.node_id in self._nodes:
+                    self._nodes[task.node_id].mark_dirty("tasks", task.id)
+        if any(task.networks_attachments for task in (before, after) if task is not None):
+            self.mark_endpoints(endpoints.endpoints_affected_by_task(before, after))
+            self._mark_peers(peers.peers_affected_by_task(before, after))
+
+    def _mark_service(self, view: View, changed: ObjectChange) -> None:
+        services = [s for s in (changed.before, changed.after) if isinstance(s, Service)]
+        networks = dict.fromkeys(id for service in services for id in networks_of_service(service))
+        self.mark_endpoints(endpoints.endpoint_id(changed.object.id, network_id) for network_id in networks)
+        if len({service.account for service in services}) > 1:
+            self._mark_credentials(view, changed.object.id)
+        if len(services) > 1 and _spec_changed_in_place(*services):
+            for task in view.find(Task, "service", changed.object.id):
+                if task.node_id in self._nodes:
+                    self._nodes[task.node_id].mark_dirty("tasks", task.id)
+
+    def _mark_credentials(self, view: View, service_id: str) -> None:
+        for task in view.find(Task, "service", service_id):
+            if task.node_id in self._nodes:
+                self._nodes[task.node_id].mark_dirty("tasks", task.id)
+                self._nodes[task.node_id].mark_dirty("accounts", service_id)
+
+    def _mark_network(self, view: View, id: str, changed: ObjectChange) -> None:
+        network = changed.object
+        assert isinstance(network, Network)
+        everywhere = network.spec.ingress
+        for holder in list(self._nodes.values() if everywhere else self._subscribers_of("networks", id)):
+            holder.mark_dirty("networks", id)
+        # Tasks embed their networks. Networks change rarely, so scanning their tasks is acceptable.
+        for task in view.find(Task, "network", id):
+            if task.node_id in self._nodes:
+                self._nodes[task.node_id].mark_dirty("tasks", task.id)
+        self.mark_endpoints(endpoints.endpoint_id(service.id, id) for service in view.find(Service, "network", id))
+
+    def _mark_node(self, view: View, changed: ObjectChange) -> None:
+        before, after = changed.before, changed.after
+        assert isinstance(before, Node | None)
+        assert isinstance(after, Node | None)
+        self._mark_peers(peers.peers_affected_by_node(view, before, after))
+        self.mark_endpoints(endpoints.endpoints_affected_by_node(view, before, after))
+        for home in volume_placements.placements_affected_by_node(view, changed):
+            self._mark_placement(ObjectChange(home, home))
+        holder = self._nodes.get(changed.object.id)
+        if holder is not None and after is None:
+            holder.close("the node was removed from the cluster")
+        elif holder is not None:
+            self._mark_attached_networks(changed)
+
+    def _mark_placement(self, changed: ObjectChange) -> None:
+        for node_id in volume_placements.affected_nodes(changed):
+            if node_id in self._nodes:
+                self._nodes[node_id].mark_dirty("homes", changed.object.id)
+
+    def _mark_cluster(self, changed: ObjectChange) -> None:
+        """Invalidate all peers if the data path port changed. A cluster sets the port once, when it has few peers."""
+        ports = [c.data_path_port for c in (changed.before, changed.after) if isinstance(c, Cluster)]
+        if len(set(ports)) > 1:
+            self._mark_peers(list(self._peers))
+
+    def _mark_content(self, id: str, changed: ObjectChange) -> None:
+        concerned = [c.wanted for c in (changed.before, changed.after) if isinstance(c, RegistryContent)]
+        for node_id in dict.fromkeys(node_id for wanted in concerned for node_id in wanted):
+            if node_id in self._nodes:
+                self._nodes[node_id].mark_dirty("holds", id)
+
+    def _mark_peers(self, ids: Iterable[str]) -> None:
+        for id in ids:
+            self._peers.pop(id, None)
+            self._mark_subscribers("networks", peers.peer_network_id(id), id, as_kind="peers")
+
+    def _mark_attached_networks(self, changed: ObjectChange) -> None:
+        before, after = ([*n.guests] if isinstance(n, Node) else [] for n in (changed.before, changed.after))
+        for guest in [guest for guest in (*before, *after) if guest not in before or guest not in after]:
+            self._nodes[changed.object.id].mark_dirty("networks", guest.network_id)
+
+    def mark_endpoints(self, ids: Iterable[str]) -> None:
+        """Invalidate these endpoints and mark them dirty for the nodes on their networks."""
+        for id in ids:
+            self._endpoints.pop(id, None)
+            self._mark_subscribers("networks", id.partition("/")[2], id, as_kind="endpoints")
+
+    def _mark_subscribers(self, kind: str, id: str, marked: str, *, as_kind: str = "") -> None:
+        for holder in self._subscribers_of(kind, id):
+            holder.mark_dirty(as_kind or kind, marked)
+
+    def _subscribers_of(self, kind: str, id: str) -> Iterator[Subscriber]:
+        yield from tuple(self._subscribers.get((kind, id), {}).values())
+
+
+def _only_status_changed(before: Task | None, after: Task | None) -> bool:
+    """Return whether only the worker-reported status changed. Most changes are of this kind and need not be sent back to the worker."""
+    if before is None or after is None or before.status.state.order < TaskState.ASSIGNED.order:
+        return False
+    if before.status.state.terminal != after.status.state.terminal:
+        return False
+    return replace(before, status=after.status, version=after.version, updated_at=after.updated_at) == after
+
+
+def _spec_changed_in_place(before: Service, after: Service) -> bool:
+    """Return whether running tasks must be sent again because their spec changed in place.
+
+    That applies to the content of their files (manager/state/specs.py), their volumes' labels, and whether they keep running
+    while unhealthy.
+    """
+    old, new = before.spec, after.spec
+    if old is new or before.spec_version != after.spec_version:
+        return False
+    old_container, new_container = old.task_template.container_spec, new.task_template.container_spec
+    if old_container and new_container and old_container.mounts != new_container.mounts:
+        return True
+    wishes = {keeps_running_unhealthy(spec.labels, spec.task_template) for spec in (old, new)}
+    return len(wishes) > 1 or (
+        old.task_template is not new.task_template and differs_only_in_files(old.task_template, new.task_template)
+    )

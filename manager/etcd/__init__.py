@@ -1,5 +1,0 @@
-"""Implements the store's log on an external etcd cluster, as an alternative to the built-in Raft.
-
-Managers write batches of entries (frames) to etcd, and apply them in revision order by watching it. A lease-based election
-chooses the leader. See manager/etcd/log.py for the design and manager/etcd/keys.py for the key layout.
-"""

@@ -1,0 +1,65 @@
+"""Calls the daemon on the manager's own node, which makes requests to git servers and registries on the manager's behalf."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from pathlib import Path
+
+import aiohttp
+import msgspec
+
+from common.api.parse import parse_header
+from common.errors import Unavailable, error_from_status
+from common.protocol.gitops_api import REPOSITORY_PATH, FetchProjectRequest, FetchProjectResponse
+
+FETCH_TIMEOUT = 1800.0  # seconds
+LOGIN_TIMEOUT = 60.0  # seconds
+STARTUP_TIMEOUT = 30.0  # seconds to wait for the daemon to start listening
+RETRY_DELAY = 1.0
+
+
+class LocalDaemonClient:
+    """Calls the daemon at `socket`. Re-raises the daemon's errors, and raises Unavailable if it does not respond."""
+
+    def __init__(self, socket: Path) -> None:
+        self._socket = socket
+
+    async def fetch_project(self, wanted: FetchProjectRequest) -> FetchProjectResponse:
+        """Fetch the compose project from a git repository."""
+        return msgspec.json.decode(
+            await self._post(REPOSITORY_PATH, msgspec.json.encode(wanted), FETCH_TIMEOUT), type=FetchProjectResponse
+        )
+
+    async def log_in(self, header: str) -> str:
+        """Verify X-Registry-Auth credentials with their registry. Return the identity token that it issues, or "". Raises Unauthorized."""
+        answer = await self._post("/auth", msgspec.json.encode(parse_header(header, dict[str, str])), LOGIN_TIMEOUT)
+        return str(msgspec.json.decode(answer, type=dict[str, str]).get("IdentityToken", ""))
+
+    async def _post(self, path: str, body: bytes, patience: float) -> bytes:
+        limit = aiohttp.ClientTimeout(total=patience)
+        headers = {"Content-Type": "application/json"}
+        connector = aiohttp.UnixConnector(str(self._socket))
+        try:
+            async with aiohttp.ClientSession(connector=connector, timeout=limit, headers=headers) as session:
+                status, data = await _post_when_listening(session, f"http://node{path}", body)
+        except (aiohttp.ClientError, OSError) as error:
+            reason = str(error) or type(error).__name__
+            raise Unavailable(
+                f"the daemon of this manager's node does not answer at {self._socket}: {reason}"
+            ) from None
+        if status >= 400:
+            raise error_from_status(status, msgspec.json.decode(data)["message"])
+        return data
+
+
+async def _post_when_listening(session: aiohttp.ClientSession, url: str, body: bytes) -> tuple[int, bytes]:
+    end = time.monotonic() + STARTUP_TIMEOUT
+    while True:
+        try:
+            async with session.post(url, data=body) as response:
+                return response.status, await response.read()
+        except aiohttp.ClientConnectorError:
+            if time.monotonic() > end:
+                raise
+            await asyncio.sleep(RETRY_DELAY)

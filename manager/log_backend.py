@@ -1,0 +1,104 @@
+"""Selects the store's log backend (memory, Raft or etcd), along with its consensus group and peer routes."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from aiohttp import web
+
+from common.identity import Identity
+from common.identity.manager_start import ManagerStart
+from common.identity.tls import Tls, peer_from_request
+from common.settings import Settings
+from manager.controllers.members import ConsensusGroup, StandaloneGroup
+from manager.store.log import Log
+
+if TYPE_CHECKING:
+    from manager.store.raft.peers.peers import TransportStats
+    from manager.store.raft.stats import RaftStats
+
+
+SetSnapshotPolicy = Callable[[int, int], None]
+
+
+async def _skip_join() -> None:
+    """Do nothing, for backends that need no join step."""
+
+
+class LogBackend(NamedTuple):
+    """Bundles a log with its backend-specific hooks.
+
+    `routes` serve the other managers, and `enter` returns once this manager has joined the group. `numbers` and `counts` return
+    Raft and transport statistics. `pace` sets the snapshot interval in entries and the number of older snapshots to retain.
+    `forget` forces a snapshot.
+    """
+
+    log: Log
+    group: ConsensusGroup
+    routes: Sequence[web.RouteDef] = ()
+    enter: Callable[[], Awaitable[None]] = _skip_join
+    numbers: Callable[[], RaftStats] | None = None
+    counts: Callable[[], TransportStats] | None = None
+    pace: SetSnapshotPolicy = lambda every, older: None
+    forget: Callable[[], None] = lambda: None
+
+
+def open_log(settings: Settings, start: ManagerStart, tls: Tls | None) -> LogBackend:
+    """Create the log that the settings select. Raises InvalidArgument if the store setting is invalid."""
+    if settings.store == "memory":
+        from manager.store.memory_log import MemoryLog
+
+        return LogBackend(MemoryLog(), StandaloneGroup(start.identity.node_id))
+    if settings.store == "raft":
+        return _open_raft_log(Path(settings.root) / "raft", start, tls)
+    from manager.store.etcd.factory import create_etcd_log
+
+    log = create_etcd_log(settings, start.identity.node_id, start.identity.advertise)
+    return LogBackend(log, log, pace=log.set_snapshot_policy, forget=log.force_compaction)
+
+
+def log_keys(identity: Identity) -> Sequence[bytes]:
+    """Return the encryption keys of this member's Raft log. A standalone node has none."""
+    return [identity.keys.log] if identity.keys and identity.keys.log else []
+
+
+def _open_raft_log(folder: Path, start: ManagerStart, tls: Tls | None) -> LogBackend:
+    from manager.store.raft.log import RaftLog
+
+    identity = start.identity
+    keys = log_keys(identity)
+    if tls is None:
+        log = RaftLog(folder, identity.node_id, keys=keys)
+        return LogBackend(log, log, numbers=log.stats, pace=log.set_snapshot_policy, forget=log.force_compaction)
+    from manager.store.raft.joining import become_member, join_route
+    from manager.store.raft.peers import Peers
+    from manager.store.raft.seeding import activate_staged_log
+
+    activate_staged_log(folder, keys)  # if a backup was restored on this node
+    peers = Peers(identity.node_id, identity.advertise, context=lambda: tls.client, identify=_peer_node_id)
+    log = RaftLog(
+        folder,
+        identity.node_id,
+        address=identity.advertise,
+        joins=True,  # only standalone nodes bootstrap; here, an empty disk means data loss
+        force_new=start.force_new,
+        keys=keys,
+        transport=peers,
+    )
+    return LogBackend(
+        log,
+        log,
+        [*peers.routes(), join_route(log, _peer_node_id)],
+        lambda: become_member(log, identity.advertise, lambda: identity.managers, lambda: tls.client),
+        log.stats,
+        lambda: peers.stats,
+        log.set_snapshot_policy,
+        log.force_compaction,
+    )
+
+
+def _peer_node_id(request: web.Request) -> str | None:
+    peer = peer_from_request(request)
+    return peer.node_id if peer else None

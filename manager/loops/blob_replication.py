@@ -1,0 +1,93 @@
+"""Keeps each registry blob on the configured number of nodes, and deletes unreferenced blobs.
+
+Blobs on a node that is down are replicated elsewhere after a grace period. manager/registry/replication.py selects the nodes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from common.model import Cluster, Node, RegistryBlob, RegistryContent, RegistryManifest
+from manager.loops.base import Requeue
+from manager.registry.garbage_collection import BLOB_GRACE_PERIOD, is_unreferenced
+from manager.registry.replication import can_store_content, reconcile_content, registry_config, replica_expiry
+from manager.store.base import Change, Delete, ObjectChange, View
+
+ALL_KEY, NODE_PREFIX = "all", "node:"
+
+
+class BlobReplicationLoop:
+    """Keys are content IDs, "node:<id>" and "all"."""
+
+    name = "copies"
+    serial = False
+    kinds = (RegistryBlob, RegistryManifest, RegistryContent, Node, Cluster)
+
+    def keys(self, change: ObjectChange) -> Iterable[str]:
+        before, after = change.before, change.after
+        match change.object:
+            case RegistryBlob(content=content) | RegistryManifest(content=content):
+                return (content,) if before is None or after is None else ()
+            case RegistryContent(id=content):
+                return (content,)
+            case Node(id=id):
+                return (f"{NODE_PREFIX}{id}",) if _node_availability(before) != _node_availability(after) else ()
+            case Cluster():
+                return (ALL_KEY,) if _registry_settings(before) != _registry_settings(after) else ()
+        return ()
+
+    def start(self, view: View) -> Iterable[str]:
+        return (ALL_KEY, *(f"{NODE_PREFIX}{node.id}" for node in view.all(Node) if not can_store_content(node)))
+
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+        if key == ALL_KEY:
+            return [change for content in view.all(RegistryContent) for change in reconcile_content(view, content)]
+        if key.startswith(NODE_PREFIX):
+            return _reconcile_node(view, key)
+        content = view.get(RegistryContent, key)
+        return [*reconcile_content(view, content)] if content is not None else []
+
+
+def _reconcile_node(view: View, key: str) -> list[Change | Requeue]:
+    """Reconcile the content assigned to a node and, if the node can accept more, all under-replicated content."""
+    node = view.get(Node, key.removeprefix(NODE_PREFIX))
+    concerned = {content.id: content for content in view.find(RegistryContent, "node", key.removeprefix(NODE_PREFIX))}
+    if node is not None and can_store_content(node):
+        for count in range(registry_config(view).copies):
+            concerned |= {content.id: content for content in view.find(RegistryContent, "count", str(count))}
+    changes: list[Change | Requeue] = [
+        change for content in concerned.values() for change in reconcile_content(view, content)
+    ]
+    due = replica_expiry(view, node) if node is not None else None
+    if due is not None and view.now < due and concerned:
+        changes.append(Requeue(key, due))
+    return changes
+
+
+def _node_availability(node: object) -> tuple[str, str] | None:
+    return (node.status.state, node.spec.availability) if isinstance(node, Node) else None
+
+
+def _registry_settings(cluster: object) -> object:
+    return cluster.registry if isinstance(cluster, Cluster) else None
+
+
+class BlobGarbageCollector:
+    """Deletes blobs that no manifest in their repository has referenced for a day. Keys are blob IDs."""
+
+    name = "idle blobs"
+    serial = False
+    kinds = (RegistryBlob,)
+
+    def keys(self, change: ObjectChange) -> Iterable[str]:
+        return (change.after.id,) if isinstance(change.after, RegistryBlob) else ()
+
+    def start(self, view: View) -> Iterable[str]:
+        return [blob.id for blob in view.all(RegistryBlob) if is_unreferenced(view, blob)]
+
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+        blob = view.get(RegistryBlob, key)
+        if blob is None or not is_unreferenced(view, blob):
+            return []
+        due = blob.idle_since + BLOB_GRACE_PERIOD
+        return [Delete(blob)] if due <= view.now else [Requeue(key, due)]

@@ -1,0 +1,59 @@
+"""Ends the canary phase of an update, either automatically after a quiet period or by requesting approval."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from common.model import Service
+from manager.loops.base import Requeue
+from manager.loops.rollout import Rollout
+from manager.state.canary import awaits_approval, promote_canary, request_approval, resume_canary
+from manager.state.slots import timedelta_from_ns
+from manager.store.base import Change, Put, View
+
+
+def advance_canary(view: View, service: Service, rollout: Rollout) -> Iterator[Change | Requeue]:
+    """Yield the next step of the canary phase. The canary can become incomplete again after node loss or scaling."""
+    given = service.spec.canary
+    if given is None:
+        yield Put(promote_canary(service, view.now))
+    elif rollout.outdated_slots or rollout.in_progress_slots or (given.quiet and awaits_approval(service)):
+        if (wish := resume_canary(service)) != service:
+            yield Put(wish)
+    elif until := rollout.monitor_deadline:
+        yield Requeue(service.id, until)
+    elif given.quiet:
+        yield from _await_quiet_period(view, service, rollout, given.quiet)
+    elif (wish := request_approval(service, _approval_message(service, rollout), view.now)) != service:
+        yield Put(wish)
+
+
+def _await_quiet_period(view: View, service: Service, rollout: Rollout, quiet: int) -> Iterator[Change | Requeue]:
+    """Approve the update after the quiet period, which starts when the last canary task came up.
+
+    A clock that was ahead can only lengthen it.
+    """
+    since = rollout.canary_healthy_since
+    end = since + timedelta_from_ns(quiet) if since else None
+    if end and end <= view.now:
+        yield Put(promote_canary(service, view.now))
+        return
+    then = f"follow at {end:%Y-%m-%d %H:%M:%S} UTC, unless it fails" if end else "wait until it runs"
+    assert service.update_status is not None
+    status = replace(service.update_status, message=_progress_message(rollout, then) + rollout.failure_summary)
+    if status != service.update_status:
+        yield Put(replace(service, update_status=status))
+    if end:
+        yield Requeue(service.id, end)
+
+
+def _approval_message(service: Service, rollout: Rollout) -> str:
+    step = f"wait for approval: shoal service approve {service.spec.name}"
+    return _progress_message(rollout, step) + rollout.failure_summary
+
+
+def _progress_message(rollout: Rollout, others: str) -> str:
+    number = len(rollout.canary_slots)
+    return f"{number} of {len(rollout.slots)} tasks {'has' if number == 1 else 'have'} the new version, the others {others}"

@@ -1,0 +1,80 @@
+"""Orders the starting and stopping of slots for one-by-one services and for services with per-slot volumes."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+
+from common.model import Node, Service, Task, TaskState
+from manager.loops.rollout import SlotProgress
+from manager.state.disruption import find_unhealthy_peer, is_running_healthy
+from manager.state.slots import can_keep_tasks, is_task_stopped, should_run
+from manager.state.volumes import awaits_volume_move, has_per_slot_volumes, slot_has_data
+from manager.store.base import ObjectChange, View
+
+Slots = Mapping[int, Sequence[Task]]
+
+
+def startable_tasks(view: View, service: Service, tasks: Iterable[Task]) -> Iterator[Task]:
+    """Yield the new tasks that may start now.
+
+    A task whose data already exists never waits, because many databases are not healthy until a majority of their members is
+    running.
+    """
+    if not service.spec.one_by_one:
+        yield from tasks
+        return
+    free = all(is_running_healthy(task) for task in view.find(Task, "service", service.id) if should_run(task))
+    for task in tasks:
+        if free or slot_has_data(view, service, task):
+            yield task
+            free = False
+
+
+def has_ordered_slots(service: Service) -> bool:
+    """Return whether scaling down removes the highest-numbered slots first."""
+    return service.spec.one_by_one or has_per_slot_volumes(service.spec.task_template)
+
+
+def removable_slots(view: View, service: Service, slots: Slots, surplus: Collection[int]) -> list[int]:
+    """Return the surplus slots whose tasks may stop now."""
+    if not service.spec.one_by_one:
+        return sorted(surplus, reverse=True)
+    leaving = (task for tasks in slots.values() for task in tasks if task.desired_state is TaskState.REMOVE)
+    return [max(surplus)] if surplus and all(is_task_stopped(view, task) for task in leaving) else []
+
+
+def replaceable_slots(view: View, service: Service, slots: Sequence[SlotProgress]) -> Sequence[SlotProgress]:
+    """Return the slots whose old task an update may stop now.
+
+    For a one-by-one service, these are the slots that are not up, or else a single slot, provided that all others are up.
+    """
+    if not service.spec.one_by_one:
+        return slots
+    weak = [slot for slot in slots if not any(map(is_running_healthy, slot.old))]
+    return weak or [slot for slot in slots[:1] if find_unhealthy_peer(view, service, slot.number) is None]
+
+
+def can_evict(view: View, service: Service, task: Task) -> bool:
+    """Return whether a task on a drained node may stop now. The tasks of a one-by-one service are evicted one at a time."""
+    if not service.spec.one_by_one or not is_running_healthy(task):
+        return True
+    tasks = (
+        other for other in view.find(Task, "service", service.id) if should_run(other) and is_running_healthy(other)
+    )
+    first = min((other.slot for other in tasks if _awaits_eviction(view, service, other)), default=task.slot)
+    return first == task.slot and find_unhealthy_peer(view, service, task.slot) is None
+
+
+def _awaits_eviction(view: View, service: Service, task: Task) -> bool:
+    return not can_keep_tasks(view.get(Node, task.node_id)) and not awaits_volume_move(view, service, task)
+
+
+def task_came_up(change: ObjectChange) -> bool:
+    """Return whether the task has just come up, which may unblock other tasks."""
+    before, after = change.before, change.after
+    return (
+        isinstance(before, Task)
+        and isinstance(after, Task)
+        and is_running_healthy(after)
+        and not is_running_healthy(before)
+    )

@@ -1,0 +1,25 @@
+"""Reprovisions the volumes of databases that do their own replication.
+
+Once the primary has been unreachable for long enough, the volume is marked `released`: a task may start with an empty volume on
+another node and recover its data from the other database members. If the primary returns before the scheduler finds such a node,
+it remains the primary.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from common.model import Node, VolumeHome
+from manager.state.volumes import has_replica, is_node_ready
+from manager.store.base import View
+
+
+def release_if_lost(view: View, home: VolumeHome, silence: Callable[[str], float]) -> tuple[VolumeHome, float]:
+    """Return the placement with `released` updated, and the seconds until a release is due (0 if none is pending)."""
+    is_lost = view.get(Node, home.node_id) is not None and not is_node_ready(view, home.node_id)
+    if not is_lost or not home.spec.anew or has_replica(view, home):
+        return replace(home, released=False), 0
+    left = 0 if home.released else home.spec.after / 10**9 - silence(home.node_id)
+    return replace(home, released=left <= 0), max(left, 0)

@@ -1,0 +1,51 @@
+"""Computes the delay before a slot's next task: the restart policy's delay, with exponential backoff while its tasks keep
+failing to start.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta
+
+from common.aio.backoff import backoff_delay
+from common.model import Service, Task, TaskState
+from manager.state.health import STABLE_UPTIME
+from manager.state.slots import restart_delay, task_uptime
+
+RESTARTS_BEFORE_BACKOFF = 8  # consecutive restarts before the delay starts to double
+MIN_BACKOFF_BASE = timedelta(seconds=1)  # used if the configured delay is shorter
+MAX_BACKOFF = timedelta(minutes=5)  # unless the configured delay is longer
+MAX_CLOCK_SKEW = timedelta(minutes=1)
+
+
+def is_held(task: Task) -> bool:
+    """Return whether the task is meant to run but is not yet allowed to start."""
+    return task.desired_state.order <= TaskState.READY.order
+
+
+def pending_deadline(since: datetime, pause: timedelta, now: datetime) -> datetime | None:
+    """Return when a delay that started at `since` expires, or None if it has expired.
+
+    A delay that started in the future counts as expired: a manager's or node's clock was wrong, and work must not stall because
+    of that.
+    """
+    end = since + pause
+    return end if now < end and since <= now + MAX_CLOCK_SKEW else None
+
+
+def restart_due_at(service: Service, task: Task, now: datetime) -> datetime | None:
+    """Return when the restart delay of a held task expires, or None if it has expired."""
+    return pending_deadline(task.created_at, delay_before_restart(service, task.tries), now)
+
+
+def delay_before_restart(service: Service, tries: int) -> timedelta:
+    """Return the delay before consecutive restart number `tries`, where 0 means the first start."""
+    delay = restart_delay(service)
+    if tries <= RESTARTS_BEFORE_BACKOFF:
+        return delay if tries else timedelta()
+    return backoff_delay(tries - RESTARTS_BEFORE_BACKOFF, max(delay, MIN_BACKOFF_BASE), MAX_BACKOFF)
+
+
+def next_restart_count(service: Service, task: Task) -> int:
+    """Return `tries` for the successor of a task that exited without being stopped."""
+    got_up = task.status.state is TaskState.COMPLETE or task_uptime(service, task) >= STABLE_UPTIME
+    return 1 if got_up else task.tries + 1

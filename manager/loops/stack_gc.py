@@ -1,0 +1,75 @@
+"""Deletes a stack's leftover networks, secrets and configs once they are unused, and the stack itself with its last service.
+
+A Volume object is a request to remove the volumes of that name from all nodes. It is deleted when every node has confirmed the
+removal, or when a service uses the name again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from common.compose.names import STACK_LABEL, anonymous_volume_pattern
+from common.model import Config, Network, Node, Secret, Service, Stack, Task, Volume
+from manager.loops.base import Requeue
+from manager.state.slots import lifecycle_changed
+from manager.state.volumes import mounted_volume_names
+from manager.store.base import Change, Delete, ObjectChange, View
+from manager.validation.in_use import is_file_needed, is_network_unused
+
+
+class StackGarbageCollector:
+    """Keys are "objects", for everything pending deletion, and "stack:<name>"."""
+
+    name = "leaving"
+    serial = False
+    kinds = (Service, Task, Node, Network, Secret, Config, Volume)
+
+    def keys(self, change: ObjectChange) -> Iterable[str]:
+        before, after = change.before, change.after
+        match change.object:
+            case Service() as service:
+                stack = service.spec.labels.get(STACK_LABEL, "")
+                return ("objects", f"stack:{stack}") if after is None and stack else ("objects",)
+            case Task():
+                return ("objects",) if lifecycle_changed(change) else ()
+            case Node():
+                same = (
+                    isinstance(before, Node)
+                    and isinstance(after, Node)
+                    and _relevant_node_fields(before) == _relevant_node_fields(after)
+                )
+                return () if same else ("objects",)
+            case Volume():
+                return ("objects",) if after is not None else ()
+            case Network() | Secret() | Config() as object:
+                return ("objects",) if after is not None and object.pending_delete else ()
+        return ()
+
+    def start(self, view: View) -> Iterable[str]:
+        return ("objects", *(f"stack:{stack.spec.name}" for stack in view.all(Stack)))
+
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+        _, _, stack = key.partition(":")
+        if stack:
+            if view.find(Service, "stack", stack):
+                return []
+            found = view.find(Stack, "name", stack.lower())
+            return [Delete(known) for known in found if known.revisions]  # no revisions: awaiting its first GitOps sync
+        networks = [n for n in view.find(Network, "pending_delete", "true") if is_network_unused(view, n)]
+        secrets = [s for s in view.find(Secret, "pending_delete", "true") if not is_file_needed(view, "secret", s.id)]
+        configs = [c for c in view.find(Config, "pending_delete", "true") if not is_file_needed(view, "config", c.id)]
+        volumes = [volume for volume in view.all(Volume) if _is_removal_finished(view, volume)]
+        return [*map(Delete, networks), *map(Delete, secrets), *map(Delete, configs), *map(Delete, volumes)]
+
+
+def _relevant_node_fields(node: Node) -> object:
+    """Return the node fields whose change may allow a deletion."""
+    return node.guests, node.description.removed_volumes
+
+
+def _is_removal_finished(view: View, volume: Volume) -> bool:
+    gone = all(volume.id in node.description.removed_volumes for node in view.all(Node))
+    stack = volume.spec.labels.get(STACK_LABEL, "")
+    if volume.spec.name == anonymous_volume_pattern(stack):
+        return gone or any(not service.pending_delete for service in view.find(Service, "stack", stack))
+    return gone or any(volume.spec.name in mounted_volume_names(view, service) for service in view.all(Service))

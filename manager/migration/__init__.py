@@ -1,5 +1,0 @@
-"""Migrates the cluster state between Raft and etcd while the cluster is running, without affecting any container.
-
-A final entry ends the old log (manager/store/move.py). Each manager that applies it seeds the new log, records the new location
-(manager/migration/places.py) and reopens the store there (manager/migration/following.py).
-"""

@@ -1,0 +1,94 @@
+"""Serves `GET /shoal/v1/cluster/backup` for users, and the endpoint through which the local daemon starts a restore."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import UTC, datetime
+
+import msgspec
+from aiohttp import web
+
+from common.api import http
+from common.errors import Conflict, InvalidArgument
+from common.identity.identity import KEY_SIZE
+from common.identity.requests import CertificateResponse
+from common.identity.tls import Peer
+from common.model import Service
+from common.protocol import cluster_backup
+from common.settings import Settings
+from manager.auth.ca.authority import issue_certificate
+from manager.recovery.backup.restoring import RestoredState, build_restored_state, capture_backup
+from manager.recovery.migration.store_location import current_store_location
+from manager.state.vault import Vault
+from manager.store.store import StateStore
+
+
+class ClusterBackupEndpoints:
+    def __init__(self, store: StateStore, vault: Vault, settings: Settings, node_id: str) -> None:
+        self._store = store
+        self._vault = vault
+        self._settings = settings
+        self._node_id = node_id
+
+    def routes(self) -> list[web.RouteDef]:
+        return [web.get(cluster_backup.BACKUP_PATH, self.download), web.post(cluster_backup.RESTORE_PATH, self.restore)]
+
+    async def download(self, _: web.Request) -> web.Response:
+        """Respond with an unencrypted backup. Any caller of this endpoint already has root-equivalent access to the node."""
+        cluster, content = await capture_backup(self._store, self._vault)
+        made = datetime.now(UTC).isoformat(timespec="seconds")
+        packed = await asyncio.to_thread(cluster_backup.pack_backup, cluster.id, made, content)
+        return web.Response(body=packed, content_type="application/octet-stream")
+
+    async def restore(self, request: web.Request) -> web.Response:
+        """Stage the restored Raft log, and respond with this node's certificate for the restored cluster.
+
+        The log becomes active once the node adopts the identity that holds the request's log key.
+        """
+        order = _parse_restore_request(await http.read_large_body(request))
+        self._check_can_restore()
+        content = await asyncio.to_thread(cluster_backup.unpack_backup, order.backup)
+        made = await asyncio.to_thread(build_restored_state, content, self._node_id, order.address)
+        vault = Vault(content.cluster_key, content.other_keys)
+        own = Peer(self._node_id, "manager", made.cluster.id)
+        chain = await issue_certificate(made.cluster, vault, order.csr, own)
+        await asyncio.to_thread(self._stage_log, made, order)
+        answer = CertificateResponse(
+            node_id=self._node_id,
+            cluster_id=made.cluster.id,
+            role=own.role,
+            certificate=chain,
+            roots=made.cluster.tls_info.trust_root,
+            managers=[order.address],
+            cluster_key=vault.key,
+            other_keys=vault.other_keys,
+            unlock_key=vault.unlock_key(made.cluster),
+        )
+        return http.json_response(answer)
+
+    def _check_can_restore(self) -> None:
+        if self._store.view().count(Service):
+            raise Conflict("this node's cluster has services: a backup is restored on a node that has none")
+        if current_store_location(self._settings).store != "raft":
+            raise Conflict(
+                "this node's state is not in its own Raft log: start it without --store, restore, and then move the state by "
+                "`shoal cluster migrate`"
+            )
+
+    def _stage_log(self, made: RestoredState, order: cluster_backup.PrepareRestoreRequest) -> None:
+        from manager.store.raft.seeding import remove_staged_logs, seed_raft_log, staged_log_path
+
+        folder = self._settings.root / "raft"
+        remove_staged_logs(folder)
+        waiting, members = staged_log_path(folder, order.log_key), {self._node_id: order.address}
+        seed_raft_log(waiting, self._node_id, members, "restored", made.index, made.state, [order.log_key])
+
+
+def _parse_restore_request(data: bytes) -> cluster_backup.PrepareRestoreRequest:
+    try:
+        order = msgspec.msgpack.decode(data, type=cluster_backup.PrepareRestoreRequest)
+    except msgspec.DecodeError as error:
+        raise InvalidArgument(f"the request to restore cannot be read: {error}") from None
+    if len(order.log_key) != KEY_SIZE:
+        raise InvalidArgument(f"the log's key has {len(order.log_key)} bytes, not {KEY_SIZE}")
+    return order

@@ -1,0 +1,88 @@
+"""Turns a backup into the state of the same cluster, with this node as its only manager.
+
+The former managers are demoted but remain nodes, so one that returns is a worker and its tasks keep running. The revision jumps
+far beyond any that the cluster could have reached after the backup, so versions from the lost history cannot be confused with new
+ones.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from datetime import UTC, datetime
+
+import msgspec
+from msgspec.structs import replace
+
+from common.errors import InvalidArgument, Unavailable
+from common.model import Cluster, Node
+from common.model.node import ManagerStatus
+from common.protocol.cluster_backup import BackupContent
+from manager.auth.ca import removal
+from manager.auth.ca.authority import initialize_ca
+from manager.state.bootstrap import new_manager_node
+from manager.state.vault import Vault
+from manager.store.base import Change, Put, View
+from manager.store.codec import encode_transaction
+from manager.store.store import StateMachine, StateStore
+from manager.store.view import LiveView
+
+REVISION_GAP = 1_000_000_000
+
+
+class RestoredState(msgspec.Struct, frozen=True):
+    """Holds the restored cluster. `state` is the new log's first snapshot, at entry `index`."""
+
+    cluster: Cluster
+    index: int
+    state: bytes
+
+
+async def capture_backup(store: StateStore, vault: Vault) -> tuple[Cluster, BackupContent]:
+    """Capture everything committed before the call, at a single revision. Raises Unavailable."""
+    await store.barrier()
+    revision, encode = store.capture_snapshot()
+    cluster = _require_cluster(store.view())
+    if cluster.key and vault.find_key(cluster.key) is None:
+        raise Unavailable("this manager has still to get the cluster's new key: ask another one, or try again")
+    state = await asyncio.to_thread(encode)
+    return cluster, BackupContent(cluster_key=vault.key, other_keys=vault.other_keys, revision=revision, state=state)
+
+
+def build_restored_state(content: BackupContent, node_id: str, address: str) -> RestoredState:
+    """Build the state in which `node_id`, listening at `address`, is the only manager. Slow and blocking. Raises InvalidArgument."""
+    machine = StateMachine()
+    try:
+        machine.restore(content.revision, content.state)
+    except msgspec.DecodeError as error:
+        raise InvalidArgument(f"the backup holds no state that this version can read: {error}") from None
+    now = datetime.now(UTC)
+    view, index = LiveView(machine.tables, now), content.revision + REVISION_GAP
+    changes = [*_restore_changes(view, Vault(content.cluster_key, content.other_keys), node_id, address)]
+    if refused := machine.apply(index, encode_transaction(changes, now, machine.unknown_fields)):
+        raise refused
+    return RestoredState(_require_cluster(view), index, machine.seed_snapshot()())
+
+
+def _restore_changes(view: View, vault: Vault, node_id: str, address: str) -> Iterable[Change]:
+    cluster = _require_cluster(view)
+    if cluster.root_ca is None:  # backup of a standalone node
+        cluster = replace(initialize_ca(cluster, vault), implicit=False)
+    if vault.find_key(cluster.next_key) is None:  # the manager that took the backup did not have it yet
+        cluster = replace(cluster, next_key="")
+    yield Put(removal.rotate_grant_salt(cluster))
+    for node in view.all(Node):
+        if node.id != node_id and removal.effective_role(node) == "manager":
+            spec = replace(node.spec, role="worker")
+            yield Put(replace(node, spec=spec, manager_status=None, manages=False, demoted_at=view.now))
+    own = view.get(Node, node_id) or new_manager_node(node_id)
+    status = ManagerStatus(leader=True, reachability="reachable", addr=address)
+    yield Put(replace(own, spec=replace(own.spec, role="manager"), manages=True, manager_status=status))
+
+
+def _require_cluster(view: View) -> Cluster:
+    """Return the Cluster object. Raises InvalidArgument if there is none."""
+    cluster = next(iter(view.all(Cluster)), None)
+    if cluster is None:
+        raise InvalidArgument("the state holds no cluster")
+    return cluster

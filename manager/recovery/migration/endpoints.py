@@ -1,0 +1,103 @@
+"""Serves `POST /shoal/v1/cluster/migrate`, which migrates the store, and `GET /shoal/v1/cluster/store`, which returns its location."""
+
+from __future__ import annotations
+
+import secrets
+
+import msgspec
+from aiohttp import web
+
+from common.api import http
+from common.errors import Conflict, InvalidArgument, Unavailable
+from common.model import Node
+from common.net.store_address import check_store
+from common.settings import Settings
+from manager.recovery.migration.store_location import StoreLocation, current_store_location
+from manager.recovery.migration.switchover import STORE_LOCATION_PATH
+from manager.state.lookup import node_name
+from manager.store.base import View
+from manager.store.move import LogRetired, StoreMove
+from manager.store.store import StateStore
+
+MIGRATE_PATH = "/shoal/v1/cluster/migrate"
+
+
+class MigrateRequest(msgspec.Struct, frozen=True):
+    store: str = ""
+    prefix: str = ""
+
+
+class MigrationEndpoints:
+    """Handles store migration requests. `settings` are the node's configured settings, without the override from an earlier migration."""
+
+    def __init__(self, store: StateStore, settings: Settings, node_id: str) -> None:
+        self._store = store
+        self._settings = settings
+        self._node_id = node_id
+        self._location = current_store_location(settings)
+
+    def routes(self) -> list[web.RouteDef]:
+        return [*self.peer_routes(), web.post(MIGRATE_PATH, self.migrate)]
+
+    def peer_routes(self) -> list[web.RouteDef]:
+        """Return the routes that other managers may call."""
+        return [web.get(STORE_LOCATION_PATH, self.get_location)]
+
+    async def get_location(self, _: web.Request) -> web.Response:
+        return http.json_response(self._location)
+
+    async def migrate(self, request: web.Request) -> web.Response:
+        """Start a migration and respond with the new `StoreLocation`. The managers switch to it shortly afterward."""
+        wish = await http.read_json(request, MigrateRequest)
+        place = StoreLocation(wish.store, "" if wish.store == "raft" else wish.prefix or self._settings.store_prefix)
+        _validate_destination(place, self._location)
+        await self._store.barrier()
+        members = require_reachable_managers(self._store.view(), self._node_id)
+        move = StoreMove(
+            store=place.store,
+            prefix=place.prefix,
+            token=secrets.token_hex(8),
+            number=max(self._location.number, self._store.view().revision) + 1,
+            members=members if place.store == "raft" else {},
+        )
+        if place.store == "raft":
+            await self._store.commit_migration(move)
+        else:
+            await self._migrate_to_etcd(move)
+        return http.json_response(StoreLocation(move.store, move.prefix, move.number))
+
+    async def _migrate_to_etcd(self, move: StoreMove) -> None:
+        from manager.store.etcd.factory import create_etcd_client
+        from manager.store.etcd.seeding import release_prefix, reserve_prefix
+
+        async with create_etcd_client(self._settings, move.store) as client:
+            await reserve_prefix(client, move.prefix, move.token)
+            try:
+                await self._store.commit_migration(move)
+            except LogRetired:  # another migration won; after other errors, this one may still commit
+                await release_prefix(client, move.prefix, move.token)
+                raise
+
+
+def require_reachable_managers(view: View, node_id: str) -> dict[str, str]:
+    """Return the address of every manager by ID. Raises Unavailable if one is unreachable, because it would miss the migration."""
+    managers = [node for node in view.all(Node) if node.spec.role == "manager"]
+    for node in managers:
+        status = node.manager_status
+        if node.id != node_id and (status is None or status.reachability != "reachable"):
+            raise Unavailable(
+                f"manager {node_name(node)} does not answer: "
+                "bring it back, or demote it, before the cluster's state moves",
+                ("node", node.id),
+            )
+    return {node.id: node.manager_status.addr if node.manager_status else "" for node in managers}
+
+
+def _validate_destination(wish: StoreLocation, present: StoreLocation) -> None:
+    check_store(wish.store, wish.prefix)
+    if "memory" in (wish.store, present.store):
+        raise InvalidArgument("a store in memory cannot be moved: it is for tests")
+    if wish.store == "raft" and present.store == "raft":
+        raise Conflict("the cluster's state is in its managers already")
+    if (wish.store, wish.prefix) == (present.store, present.prefix):
+        raise Conflict(f"the cluster's state is in {present.store} already, below {present.prefix}")

@@ -1,0 +1,47 @@
+"""Records the store's location after a migration, in a small file next to the node's identity that overrides the settings."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from common.fs.durable import write_file
+from common.net.store_address import ETCD_SCHEME
+from common.settings import Settings
+from manager.store.move import StoreMove
+
+LOCATION_FILE = Path("swarm") / "store"
+
+
+class StoreLocation(msgspec.Struct, frozen=True):
+    """Identifies a store by its `store` setting and, for etcd, its `prefix`. `number` increases with each migration."""
+
+    store: str
+    prefix: str = ""
+    number: int = 0
+
+
+def current_store_location(settings: Settings) -> StoreLocation:
+    path = settings.root / LOCATION_FILE
+    if not path.exists():
+        return StoreLocation(settings.store, settings.store_prefix if settings.store.startswith(ETCD_SCHEME) else "")
+    return msgspec.json.decode(path.read_bytes(), type=StoreLocation)
+
+
+def with_current_store(settings: Settings) -> Settings:
+    """Return the settings with the current store location applied."""
+    place = current_store_location(settings)
+    return replace(settings, store=place.store, store_prefix=place.prefix or settings.store_prefix)
+
+
+def migration_destination(move: StoreMove) -> StoreLocation:
+    return StoreLocation(move.store, move.prefix, move.number)
+
+
+def save_store_location(root: Path, place: StoreLocation) -> None:
+    """Write the store location durably."""
+    path = root / LOCATION_FILE
+    path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+    write_file(path, msgspec.json.encode(place))

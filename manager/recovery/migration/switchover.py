@@ -1,0 +1,129 @@
+"""Runs the manager across store migrations: it serves one log until that ends, seeds the next one and then serves that."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import ssl
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from pathlib import Path
+
+import msgspec
+import structlog
+
+from common.errors import ShoalError, Unavailable, leaf_exceptions
+from common.identity import requests
+from common.settings import Settings
+from manager.recovery.migration.store_location import (
+    StoreLocation,
+    current_store_location,
+    migration_destination,
+    save_store_location,
+    with_current_store,
+)
+from manager.store.move import StoreMoved
+
+log = structlog.get_logger()
+STORE_LOCATION_PATH = "/shoal/v1/cluster/store"
+RETRY_DELAY = 1.0  # seconds between attempts to seed the new log
+POLL_INTERVAL = 3.0  # seconds between rounds of polling the other managers
+
+
+class StoreRedirect(Exception):
+    """Signals that the manager must switch to another store, although its own log contains no migration entry."""
+
+    def __init__(self, place: StoreLocation) -> None:
+        super().__init__(f"the cluster's state lies in {place.store}")
+        self.location = place
+
+
+async def serve_across_migrations(
+    settings: Settings, node_id: str, serve: Callable[[Settings], Awaitable[None]], log_keys: Sequence[bytes] = ()
+) -> None:
+    """Run `serve` with the current store's settings, and restart it after each migration. Other errors propagate."""
+    while True:
+        try:
+            await serve(with_current_store(settings))
+            return
+        except (StoreMoved, StoreRedirect, BaseExceptionGroup) as error:
+            reason = _find_migration_signal(error)
+            if reason is None:
+                raise
+            _raise_if_cancelled(error)
+            await _switch_store(settings, node_id, reason, log_keys)
+
+
+async def poll_store_location(
+    settings: Settings, managers: Callable[[], Iterable[str]], context: ssl.SSLContext, lost: Callable[[], bool]
+) -> None:
+    """Poll the other managers (host:port) for the store's location whenever `lost()` is true.
+
+    Raises StoreRedirect if it has changed.
+
+    A manager is lost if it missed a migration, which leaves its Raft log without a leader, or if its settings name the wrong
+    store.
+    """
+    own = current_store_location(settings)
+    while True:
+        await asyncio.sleep(POLL_INTERVAL)
+        for address in managers() if lost() else ():
+            place = await _fetch_location(address, context)
+            if place is not None and place.number >= own.number and place != own:
+                raise StoreRedirect(place)
+
+
+async def _fetch_location(address: str, context: ssl.SSLContext) -> StoreLocation | None:
+    try:
+        answer = await requests.call_manager_once("GET", address, STORE_LOCATION_PATH, context)
+        return msgspec.json.decode(answer, type=StoreLocation)
+    except (ShoalError, msgspec.DecodeError) as error:
+        log.info("a manager does not tell where the state lies", asked=address, error=str(error))
+        return None
+
+
+async def _switch_store(
+    settings: Settings, node_id: str, reason: StoreMoved | StoreRedirect, log_keys: Sequence[bytes]
+) -> None:
+    """Seed the new log if necessary, record its location and delete the old log's files."""
+    former = current_store_location(settings)
+    if isinstance(reason, StoreMoved):
+        await _seed_new_log(settings, node_id, reason, log_keys)
+    place = migration_destination(reason.move) if isinstance(reason, StoreMoved) else reason.location
+    save_store_location(settings.root, place)
+    if former.store == "raft" and place.store != "raft":
+        await asyncio.to_thread(shutil.rmtree, settings.root / "raft", ignore_errors=True)
+    log.info("the cluster's state moved", to=place.store, prefix=place.prefix)
+
+
+async def _seed_new_log(settings: Settings, node_id: str, moved: StoreMoved, log_keys: Sequence[bytes]) -> None:
+    move, state = moved.move, await asyncio.to_thread(moved.encode)
+    if move.store == "raft":
+        from manager.store.raft.seeding import seed_raft_log
+
+        folder = Path(settings.root) / "raft"
+        if node_id not in move.members:  # promoted later, so it joins like any new manager
+            await asyncio.to_thread(shutil.rmtree, folder, ignore_errors=True)
+            return None
+        await asyncio.to_thread(seed_raft_log, folder, node_id, move.members, move.token, moved.index, state, log_keys)
+        return None
+    from manager.store.etcd.factory import create_etcd_client
+    from manager.store.etcd.seeding import seed_etcd_log
+
+    while True:
+        try:
+            async with create_etcd_client(settings, move.store) as client:
+                return await seed_etcd_log(client, move.prefix, move.token, moved.index, state)
+        except Unavailable as error:
+            log.warning("the cluster's state cannot be written to etcd yet", error=error.message)
+            await asyncio.sleep(RETRY_DELAY)
+
+
+def _raise_if_cancelled(error: BaseException) -> None:
+    """Re-raise a cancellation that coincided with the end of the log, because a failing TaskGroup reports only its own errors."""
+    task = asyncio.current_task()
+    if task is not None and task.cancelling():
+        raise asyncio.CancelledError from error
+
+
+def _find_migration_signal(error: BaseException) -> StoreMoved | StoreRedirect | None:
+    return next((one for one in leaf_exceptions(error) if isinstance(one, StoreMoved | StoreRedirect)), None)

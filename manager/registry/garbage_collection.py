@@ -1,0 +1,88 @@
+"""Finds the registry's unreferenced manifests and blobs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import timedelta
+
+from common.model import RegistryBlob, RegistryManifest, RegistryTag, Service
+from common.model.registry import repository_object_id
+from common.protocol.registry_api import CollectGarbage, CollectionResult
+from manager.registry.mutations import delete_manifests
+from manager.registry.replication import content_references
+from manager.store.base import Change, Delete, View
+
+BLOB_GRACE_PERIOD = timedelta(hours=24)  # time for an uploaded blob to be referenced by a manifest
+
+
+def collect_garbage(view: View, given: CollectGarbage) -> tuple[Sequence[Change], CollectionResult]:
+    """Return the changes for an on-demand garbage collection, and a summary.
+
+    The grace period also applies to the blobs of manifests deleted now.
+    """
+    grace = timedelta(seconds=given.grace)
+    loose = [*_unreachable_manifests(view, grace)] if given.untagged else []
+    changes: list[Change] = [*delete_manifests(view, *loose)]
+    gone = {manifest.id for manifest in loose}
+    if grace:
+        idle = [
+            blob
+            for blob in view.all(RegistryBlob)
+            if is_unreferenced(view, blob) and blob.idle_since + grace <= view.now
+        ]
+    else:
+        idle = [blob for blob in view.all(RegistryBlob) if is_unreferenced(view, blob, gone)]
+        dropped = {blob.id for blob in idle}
+        changes = [change for change in changes if change.object.id not in dropped]
+    changes += map(Delete, idle)
+    freed = _freed_bytes(
+        view,
+        {object.id: (object.content, object.size) for object in idle}
+        | {object.id: (object.content, object.size) for object in loose},
+    )
+    return changes, CollectionResult(manifests=len(loose), blobs=len(idle), size=freed)
+
+
+def is_unreferenced(view: View, blob: RegistryBlob, gone: set[str] | None = None) -> bool:
+    """Return whether no manifest in the blob's repository references it, ignoring the manifest IDs in `gone`."""
+    return all(manifest.id in (gone or ()) for manifest in view.find(RegistryManifest, "names", blob.id))
+
+
+def _unreachable_manifests(view: View, grace: timedelta) -> Iterator[RegistryManifest]:
+    """Yield the manifests older than `grace` that are not reachable from a tag or a service, directly or through an index or a subject."""
+    reached = {manifest.id for manifest in _root_manifests(view)}
+    queue = [*reached]
+    while queue:
+        manifest = view.get(RegistryManifest, queue.pop())
+        if manifest is None:
+            continue
+        about = view.find(RegistryManifest, "subject", manifest.id)
+        for id in [repository_object_id(manifest.repository, child) for child in manifest.children] + [
+            m.id for m in about
+        ]:
+            if id not in reached:
+                reached.add(id)
+                queue.append(id)
+    for manifest in view.all(RegistryManifest):
+        if manifest.id not in reached and manifest.updated_at + grace <= view.now:
+            yield manifest
+
+
+def _root_manifests(view: View) -> Iterator[RegistryManifest]:
+    for tag in view.all(RegistryTag):
+        if manifest := view.get(RegistryManifest, repository_object_id(tag.repository, tag.digest)):
+            yield manifest
+    for digest in _pinned_digests(view):
+        yield from view.find(RegistryManifest, "digest", digest)
+
+
+def _pinned_digests(view: View) -> set[str]:
+    """Return the image digests that services run, or would run after a rollback."""
+    specs = [spec for service in view.all(Service) for spec in (service.spec, service.previous_spec) if spec]
+    images = [spec.task_template.container_spec.image for spec in specs if spec.task_template.container_spec]
+    return {image.partition("@")[2] for image in images if "@" in image}
+
+
+def _freed_bytes(view: View, gone: Mapping[str, tuple[str, int]]) -> int:
+    """Return the number of bytes freed by deleting the objects in `gone`, which maps each ID to (content, size)."""
+    return sum(size for content, size in set(gone.values()) if content_references(view, content) <= gone.keys())

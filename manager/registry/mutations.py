@@ -1,0 +1,174 @@
+"""Computes the store changes for registry pushes, mounts and deletes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
+
+from common.errors import Forbidden
+from common.model import Node, RegistryBlob, RegistryContent, RegistryManifest, RegistryTag
+from common.model.registry import repository_object_id, tag_id
+from common.protocol.registry_api import (
+    Blob,
+    DeleteRequest,
+    DeleteResult,
+    HeldContent,
+    MissingDigests,
+    MountBlob,
+    PutBlob,
+    PutManifest,
+)
+from manager.registry.queries import repository_exists
+from manager.state.lookup import node_name
+from manager.store import base
+from manager.store.base import Change, Put, View
+
+
+def put_blob(view: View, given: PutBlob) -> Sequence[Change]:
+    return [*_link_blob(view, given.repository, given.blob), *record_holder(view, given.node_id, [given.blob])]
+
+
+def mount_blob(view: View, given: MountBlob) -> tuple[Sequence[Change], Blob | None]:
+    """Mount a blob from another repository. The returned blob is None if the source does not have it."""
+    found = view.find(RegistryBlob, "digest", given.digest)
+    source = next((blob for blob in found if given.source in ("", blob.repository)), None)
+    if source is None:
+        return [], None
+    blob = Blob(digest=source.digest, size=source.size, content=source.content)
+    return [*_link_blob(view, given.repository, blob)], blob
+
+
+def put_manifest(view: View, given: PutManifest) -> tuple[Sequence[Change], MissingDigests]:
+    missing = [*_missing_references(view, given)]
+    if missing and not given.lacking:
+        return [], MissingDigests(digests=missing)
+    manifest, repository = given.manifest, given.repository
+    changes: list[Change] = []
+    for blob in given.blobs if given.lacking else ():
+        changes += [*_link_blob(view, repository, blob), *_ensure_content_record(view, blob)]
+    changes += record_holder(view, given.node_id, [Blob(digest=manifest.content_digest, size=manifest.size)])
+    changes += _put_manifest(view, given)
+    for name in given.tags:
+        id = tag_id(repository, name)
+        tag = view.get(RegistryTag, id) or RegistryTag(id=id, repository=repository, tag=name, digest="")
+        changes.append(Put(replace(tag, digest=manifest.digest, node="" if given.lacking else given.node_id)))
+    return changes, MissingDigests()
+
+
+def check_tag_ownership(view: View, given: PutManifest) -> None:
+    """Raise Forbidden if a worker's push would overwrite a tag that another existing node pushed."""
+    for name in given.tags:
+        tag = view.get(RegistryTag, tag_id(given.repository, name))
+        if tag is None or tag.digest == given.manifest.digest or tag.node in ("", given.node_id):
+            continue
+        if (other := view.get(Node, tag.node)) is not None:
+            raise Forbidden(
+                f"{given.repository}:{name} was pushed on node {node_name(other)}, and this one is no manager: "
+                "push on that node or on a manager, or choose another tag",
+                ("node", given.node_id),
+            )
+
+
+def record_holder(view: View, node_id: str, blobs: Iterable[Blob]) -> Iterator[Change]:
+    """Record that the node has stored these blobs durably."""
+    for blob in blobs:
+        content = view.get(RegistryContent, blob.content_digest) or RegistryContent(
+            id=blob.content_digest, size=blob.size
+        )
+        if node_id not in content.holders:
+            yield Put(replace(content, holders=[*content.holders, node_id]))
+
+
+def record_fetched_blobs(view: View, given: HeldContent) -> Sequence[Change]:
+    """Record the blobs that a node has fetched, ignoring those that are not assigned to it."""
+    wanted = [view.get(RegistryContent, digest) for digest in given.digests]
+    blobs = [Blob(digest=c.id, size=c.size) for c in wanted if c is not None and given.node_id in c.wanted]
+    return [*record_holder(view, given.node_id, blobs)]
+
+
+def delete_reference(view: View, given: DeleteRequest) -> tuple[Sequence[Change], DeleteResult]:
+    id = repository_object_id(given.repository, given.reference)
+    if given.blob:
+        return _delete_blob(view, id)
+    tag = view.get(RegistryTag, tag_id(given.repository, given.reference))
+    if tag is not None:
+        return [base.Delete(tag)], DeleteResult(done=True, known=True)
+    manifest = view.get(RegistryManifest, id)
+    if manifest is None:
+        return [], DeleteResult(known=repository_exists(view, given.repository))
+    return [*delete_manifests(view, manifest)], DeleteResult(done=True, known=True)
+
+
+def delete_manifests(view: View, *manifests: RegistryManifest) -> Iterator[Change]:
+    """Delete manifests and their tags. Blobs that no other manifest references start their grace period."""
+    gone = {manifest.id for manifest in manifests}
+    idle: dict[str, None] = {}
+    for manifest in manifests:
+        yield base.Delete(manifest)
+        yield from map(base.Delete, view.find(RegistryTag, "manifest", manifest.id))
+        idle |= dict.fromkeys(repository_object_id(manifest.repository, digest) for digest in manifest.blobs)
+    for id in idle:
+        blob = view.get(RegistryBlob, id)
+        if blob is not None and all(user.id in gone for user in view.find(RegistryManifest, "names", id)):
+            yield Put(replace(blob, idle_since=view.now))
+
+
+def _delete_blob(view: View, id: str) -> tuple[Sequence[Change], DeleteResult]:
+    blob = view.get(RegistryBlob, id)
+    if blob is None:
+        return [], DeleteResult(known=repository_exists(view, id.partition("@")[0]))
+    users = [manifest.digest for manifest in view.find(RegistryManifest, "names", id)]
+    if users:
+        return [], DeleteResult(known=True, users=users)
+    return [base.Delete(blob)], DeleteResult(done=True, known=True)
+
+
+def _link_blob(view: View, repository: str, blob: Blob) -> Iterator[Change]:
+    """Add a blob to the repository, or restart its grace period if it is already there but unreferenced."""
+    id = repository_object_id(repository, blob.digest)
+    found = view.get(RegistryBlob, id)
+    if found is None:
+        found = RegistryBlob(
+            id=id, repository=repository, digest=blob.digest, content=blob.content_digest, size=blob.size
+        )
+    elif view.find(RegistryManifest, "names", id):
+        return
+    yield Put(replace(found, idle_since=view.now))
+
+
+def _ensure_content_record(view: View, blob: Blob) -> Iterator[Change]:
+    """Create the content record for a blob that no node stores yet."""
+    if view.get(RegistryContent, blob.content_digest) is None:
+        yield Put(RegistryContent(id=blob.content_digest, size=blob.size))
+
+
+def _put_manifest(view: View, given: PutManifest) -> Iterator[Change]:
+    manifest = given.manifest
+    id = repository_object_id(given.repository, manifest.digest)
+    found = view.get(RegistryManifest, id)
+    made = RegistryManifest(
+        id=id,
+        repository=given.repository,
+        digest=manifest.digest,
+        content=manifest.content_digest,
+        size=manifest.size,
+        media_type=manifest.media_type,
+        blobs=[blob.digest for blob in given.blobs],
+        children=given.children,
+        subject=given.subject,
+        artifact_type=manifest.artifact_type,
+    )
+    if found is None:
+        yield Put(made)
+    elif found.media_type != manifest.media_type:
+        yield Put(replace(made, version=found.version, created_at=found.created_at, updated_at=found.updated_at))
+
+
+def _missing_references(view: View, given: PutManifest) -> Iterator[str]:
+    for blob in given.blobs:
+        if view.get(RegistryBlob, repository_object_id(given.repository, blob.digest)) is None:
+            yield blob.digest
+    for digest in given.children:
+        if view.get(RegistryManifest, repository_object_id(given.repository, digest)) is None:
+            yield digest

@@ -1,0 +1,95 @@
+"""Allocates each node's address on the ingress network, and reports per-node network problems.
+
+The routing mesh uses that address to reach tasks on other nodes and to receive their replies.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from ipaddress import ip_network
+
+from msgspec.structs import replace
+
+from common.model import Network, NetworkAttachment, Node, Service
+from manager.scheduling.allocator.addresses import AddressAllocator, Subnet
+from manager.scheduling.allocator.networks import subnets_with_networks
+from manager.scheduling.allocator.services import find_ingress_network
+from manager.state.port_conflicts import describe_port_conflict
+from manager.store.base import Put, View
+
+
+def allocate_ingress_addresses(view: View) -> Iterator[Put]:
+    """Allocate an address to each node that has none, once a service uses the ingress network and while addresses remain.
+
+    A node keeps its address until it is removed or the network is replaced.
+    """
+    network = _active_ingress_network(view)
+    if network is None or not (waiting := _nodes_without_address(view, network)):
+        return
+    free = AddressAllocator(view, network)
+    for node in sorted(waiting, key=lambda node: node.id):
+        if addresses := free.allocate():
+            yield Put(replace(node, attachments=[NetworkAttachment(network_id=network.id, addresses=addresses)]))
+
+
+def node_network_errors(view: View) -> dict[str, str]:
+    """Return, by node ID, a message about what prevents cluster networking from working on that node."""
+    found = [subnet_overlap_warnings(view), ingress_exhaustion_warnings(view), _port_conflicts(view)]
+    return {node.id: "; ".join(told[node.id] for told in found if node.id in told) for node in view.all(Node)}
+
+
+def _port_conflicts(view: View) -> dict[str, str]:
+    return {
+        node.id: describe_port_conflict(view, node, node.description.taken_ports)
+        for node in view.all(Node)
+        if node.description.taken_ports
+    }
+
+
+def subnet_overlap_warnings(view: View) -> dict[str, str]:
+    """Return, by node ID, a warning for each node whose host subnet overlaps an overlay network.
+
+    This happens when a node joins or moves after the subnet was allocated. Many nodes share a subnet, so each subnet is checked
+    only once.
+    """
+    nearby = {text for node in view.all(Node) for text in node.description.subnets}
+    given = list(subnets_with_networks(view)) if nearby else []
+    met = {text: found for text in nearby if (found := _describe_overlap(text, given))}
+    return {node.id: met[text] for node in view.all(Node) for text in node.description.subnets if text in met}
+
+
+def _describe_overlap(nearby: str, given: Iterable[tuple[Network, Subnet]]) -> str:
+    for network, subnet in given:
+        if subnet.overlaps(ip_network(nearby)):
+            return (
+                f"this node's machine is in {nearby}, and network {network.spec.name} has {subnet}: not all of both is reached from here; "
+                "create the network again with another subnet"
+            )
+    return ""
+
+
+def ingress_exhaustion_warnings(view: View) -> dict[str, str]:
+    """Return, by node ID, a warning for each node that has no ingress address because the network is exhausted."""
+    network = _active_ingress_network(view)
+    if (
+        network is None
+        or not (waiting := _nodes_without_address(view, network))
+        or AddressAllocator(view, network).allocate()
+    ):
+        return {}
+    text = (
+        f"no address is free on network {network.spec.name}: published ports of this node lead to its own tasks only; "
+        "remove tasks, or create the network again with a larger subnet"
+    )
+    return {node.id: text for node in waiting}
+
+
+def _active_ingress_network(view: View) -> Network | None:
+    """Return the ingress network if any service uses it."""
+    network = find_ingress_network(view)
+    used = network is not None and network.ipam.config and view.find(Service, "network", network.id)
+    return network if used else None
+
+
+def _nodes_without_address(view: View, network: Network) -> list[Node]:
+    return [node for node in view.all(Node) if all(a.network_id != network.id for a in node.attachments)]

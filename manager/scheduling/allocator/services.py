@@ -1,0 +1,158 @@
+"""Allocates a service's endpoint: a virtual IP on each of its networks, and a number for each published port."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from common.errors import Conflict, Forbidden, InvalidArgument
+from common.model import Endpoint, EndpointSpec, Network, PortConfig, Service, VirtualIP
+from manager.scheduling.allocator.addresses import AddressAllocator
+from manager.state.specs import uses_ingress
+from manager.store.base import View
+from manager.store.indices import claimed_ports, ports_of_service
+
+DYNAMIC_PORTS = range(30000, 32768)
+_PortIdentity = tuple[str, str, int, str]  # name, protocol, target, mode
+
+
+class NetworkAllocators:
+    """Creates and caches an AddressAllocator for each network of a view, on first use."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._allocators: dict[str, AddressAllocator] = {}
+
+    def for_network(self, id: str) -> AddressAllocator | None:
+        """Return the network's allocator, or None if the network is deleted or has no subnet yet."""
+        if id not in self._allocators:
+            network = self._view.get(Network, id)
+            if network is None or not network.ipam.config:
+                return None
+            self._allocators[id] = AddressAllocator(self._view, network)
+        return self._allocators[id]
+
+    def allocate(self, id: str, wishes: Sequence[str] = ()) -> list[str]:
+        """Allocate addresses on the network, including those requested in `wishes`.
+
+        Raises Conflict, with a user-facing message, on failure.
+        """
+        addresses = self.for_network(id)
+        if addresses is None:
+            raise Conflict(f"network {id} has no subnet yet", ("network", id))
+        if wishes:
+            try:
+                return addresses.allocate_requested(wishes)
+            except (Forbidden, InvalidArgument) as error:
+                raise Conflict(error.message, ("network", id)) from None
+        taken = addresses.allocate()
+        if taken is None:
+            name = addresses.network.spec.name
+            raise Conflict(
+                f"no address is free on network {name}: remove tasks or use a larger subnet", ("network", id)
+            )
+        return taken
+
+
+def find_ingress_network(view: View) -> Network | None:
+    return next((network for network in view.find(Network, "name", "ingress") if network.spec.ingress), None)
+
+
+def service_overlay_networks(view: View, service: Service) -> list[Network]:
+    """Return the overlay networks of the service's tasks, including ingress if the service uses the routing mesh."""
+    targets = [view.get(Network, attachment.target) for attachment in service.spec.task_template.networks]
+    if uses_ingress(service.spec):
+        targets.insert(0, find_ingress_network(view))
+    return [network for network in targets if network is not None and network.spec.driver == "overlay"]
+
+
+def allocate_endpoint(view: View, service: Service, networks: NetworkAllocators) -> Endpoint:
+    """Return the service's desired endpoint, keeping existing allocations. Raises Conflict if addresses or ports are exhausted."""
+    spec = _endpoint_spec(service)
+    old = {vip.network_id: vip for vip in service.endpoint.virtual_ips}
+    vips = [
+        old.get(network.id) or VirtualIP(network_id=network.id, addr=networks.allocate(network.id)[0])
+        for network in (service_overlay_networks(view, service) if spec.mode != "dnsrr" else ())
+    ]
+    return Endpoint(spec=spec, ports=_allocate_ports(view, service, spec), virtual_ips=vips)
+
+
+def is_endpoint_allocated(view: View, service: Service) -> bool:
+    has = {vip.network_id for vip in service.endpoint.virtual_ips}
+    wanted = (
+        {network.id for network in service_overlay_networks(view, service)}
+        if _endpoint_spec(service).mode != "dnsrr"
+        else set()
+    )
+    return service.endpoint.spec == _endpoint_spec(service) and has == wanted
+
+
+def all_published_ports(view: View, but: str) -> Iterable[tuple[Service, PortConfig]]:
+    """Yield the published ports of all services except the one with ID `but`."""
+    for service in view.all(Service):
+        if service.id != but:
+            yield from ((service, port) for port in ports_of_service(service))
+
+
+def _allocate_ports(view: View, service: Service, spec: EndpointSpec) -> list[PortConfig]:
+    """Assign port numbers, preferring the requested number, then the previously allocated one, then a free one."""
+    if not any(_needs_published_port(port) or _needs_health_port(port) for port in spec.ports):
+        return spec.ports
+    taken = {
+        (p.protocol, p.published_port) for _, p in all_published_ports(view, service.id) if p.publish_mode == "ingress"
+    }
+    taken |= {(port.protocol, port.published_port) for port in claimed_ports(spec.ports)}
+    before = {
+        _port_identity(p): p.published_port
+        for p in service.endpoint.ports
+        if (p.protocol, p.published_port) not in taken
+    }
+    numbers = {
+        _port_identity(port): before[_port_identity(port)] for port in spec.ports if _port_identity(port) in before
+    }
+    taken |= {(identity[1], number) for identity, number in numbers.items()}
+    told = {_port_identity(p): p.health_port for p in service.endpoint.ports if ("tcp", p.health_port) not in taken}
+    taken |= {("tcp", number) for number in told.values()}
+    return [_with_health_port(_with_published_port(port, numbers, taken), told, taken) for port in spec.ports]
+
+
+def _needs_published_port(port: PortConfig) -> bool:
+    return port.publish_mode == "ingress" and not port.published_port
+
+
+def _needs_health_port(port: PortConfig) -> bool:
+    return port.policy == "local" and not port.health_port
+
+
+def _with_health_port(port: PortConfig, told: dict[_PortIdentity, int], taken: set[tuple[str, int]]) -> PortConfig:
+    if not _needs_health_port(port):
+        return port
+    number = told.pop(_port_identity(port), 0) or _free_port(taken, "tcp")
+    taken.add(("tcp", number))
+    return replace(port, health_port=number)
+
+
+def _with_published_port(
+    port: PortConfig, numbers: dict[_PortIdentity, int], taken: set[tuple[str, int]]
+) -> PortConfig:
+    if not _needs_published_port(port):
+        return port
+    number = numbers.pop(_port_identity(port), 0) or _free_port(taken, port.protocol)
+    taken.add((port.protocol, number))
+    return replace(port, published_port=number)
+
+
+def _free_port(taken: set[tuple[str, int]], protocol: str) -> int:
+    number = next((port for port in DYNAMIC_PORTS if (protocol, port) not in taken), 0)
+    if not number:
+        raise Conflict(f"all {protocol} ports from {DYNAMIC_PORTS[0]} to {DYNAMIC_PORTS[-1]} are published: name one")
+    return number
+
+
+def _port_identity(port: PortConfig) -> _PortIdentity:
+    return port.name, port.protocol, port.target_port, port.publish_mode
+
+
+def _endpoint_spec(service: Service) -> EndpointSpec:
+    return service.spec.endpoint_spec or EndpointSpec()

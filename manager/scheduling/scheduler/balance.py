@@ -1,0 +1,218 @@
+"""Plans the task moves that rebalance the cluster after nodes have joined or returned. The plan is a pure function of the view.
+
+Moves follow the scheduler's own ranking (manager/scheduling/scheduler/placement.py): first the spread of the service, then the total number
+of tasks per node. Each move reduces an imbalance by at least one task, so rebalancing terminates. All services are spread before
+totals are evened out, because spreading changes the totals and could otherwise force a task to move back.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator
+from itertools import count, islice
+from operator import attrgetter
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from common.model import Service, ServiceSpec, Task, TaskState, UpdateConfig
+from common.model.service import Reservation
+from common.model.shared import Mount
+from common.specs.volume_placement import is_shared_storage
+from manager.scheduling.scheduler.filters import is_schedulable, task_filters
+from manager.scheduling.scheduler.placement import node_label_value, spread_labels
+from manager.scheduling.scheduler.usage import NodeLoad, task_reservation
+from manager.state.slots import awaits_dependencies, desired_replicas, service_mode_name
+from manager.store.base import View
+
+_STATELESS_MOUNT_TYPES = ("tmpfs", "image")
+
+
+class TaskMove(NamedTuple):
+    """Replaces `task` with a new task on `node_id`."""
+
+    service: Service
+    task: Task
+    node_id: str
+
+
+def plan_moves(
+    view: View, loads: Iterable[NodeLoad], limit: int, but: Collection[str] = (), *, at_once: bool = False
+) -> list[TaskMove]:
+    """Return up to `limit` moves.
+
+    `loads` covers all nodes, and `but` lists the IDs of services to skip. With `at_once`, the moves will run concurrently, so
+    each service is limited to its update parallelism.
+    """
+    board = SimulatedLoads(loads)
+    services = sorted(view.all(Service), key=lambda service: service.spec.name)
+    free = [service for service in services if service.id not in but and not unmovable_reason(service)]
+    found: list[TaskMove] = []
+    for evens in (False, True):
+        while True:
+            before = len(found)
+            for service in free:
+                own = _update_parallelism(service) if at_once else 0
+                moved = {move.task.id for move in found}
+                found += islice(_plan_service_moves(view, service, board, moved, evens), own or limit)
+                if len(found) >= limit:
+                    return found[:limit]
+            if at_once and found:
+                return found
+            if len(found) == before:
+                break
+    return found
+
+
+def unmovable_reason(service: Service) -> str:
+    """Return why the service's tasks cannot be replaced now or cannot safely run twice, or "" if they may move."""
+    status, update = service.update_status, service.spec.update_config or UpdateConfig()
+    if service_mode_name(service) != "replicated":
+        return "only those of replicated services move"
+    if service.stopped or service.pending_delete:
+        return "it is stopped"
+    if service.spec.one_by_one:
+        return "they start one by one"
+    if awaits_dependencies(service) or service.trial or (status is not None and status.completed_at is None):
+        return "its update is not over"
+    is_alone = (desired_replicas(service.spec.mode) or 0) < 2 and update.order != "start-first"
+    return _node_affinity_reason(service.spec) or (
+        "there is one replica, and updates are not start-first" if is_alone else ""
+    )
+
+
+def _node_affinity_reason(spec: ServiceSpec) -> str:
+    """Return what ties the tasks to their nodes, or "" if nothing does."""
+    container, ports = spec.task_template.container_spec, spec.endpoint_spec.ports if spec.endpoint_spec else ()
+    networks = (*spec.task_template.networks, *spec.networks)
+    if any(map(_has_local_data, container.mounts if container else ())):
+        return "they have data on their node"
+    if any(port.publish_mode == "host" for port in ports):
+        return "they have ports of their node"
+    if any(one.ipv4_address or one.ipv6_address or one.mac_address for one in networks):
+        return "they have addresses of their own"
+    return ""
+
+
+def _has_local_data(mount: Mount) -> bool:
+    return mount.type not in _STATELESS_MOUNT_TYPES and not is_shared_storage(mount)
+
+
+def _update_parallelism(service: Service) -> int:
+    return (service.spec.update_config or UpdateConfig()).parallelism
+
+
+class SimulatedLoads:
+    """Simulates the node loads after the planned moves.
+
+    The resources of a moved task stay reserved on its old node, because they are not free until the task has exited.
+    """
+
+    def __init__(self, loads: Iterable[NodeLoad]) -> None:
+        self.loads = {load.node.id: _copy_load(load) for load in loads}
+        self._schedulable = [*filter(is_schedulable, self.loads.values())]
+
+    def targets(self, service_id: str) -> Iterator[NodeLoad]:
+        """Yield the schedulable nodes, ordered by their number of tasks of this service and then by their total."""
+        self._schedulable.sort(key=attrgetter("tasks"))  # already nearly sorted
+        yield from (load for load in self._schedulable if not load.services[service_id])
+        yield from sorted(
+            (load for load in self._schedulable if load.services[service_id]),
+            key=lambda load: load.services[service_id],
+        )
+
+    def move(self, task: Task, to: NodeLoad, wanted: Reservation) -> None:
+        source = self.loads[task.node_id]
+        source.tasks -= 1
+        source.services[task.service_id] -= 1
+        to.add_task(task, wanted)
+
+
+def _copy_load(load: NodeLoad) -> NodeLoad:
+    return replace(
+        load,
+        services=load.services.copy(),
+        networks=load.networks.copy(),
+        ports=load.ports.copy(),
+        discrete=load.discrete.copy(),
+        named=load.named.copy(),
+    )
+
+
+class ServiceSpread:
+    """Counts one service's tasks per branch of its spread preferences, outermost label first."""
+
+    def __init__(self, service: Service, board: SimulatedLoads) -> None:
+        self._id = service.id
+        self._labels = spread_labels(service.spec.task_template)
+        self._counts: Counter[tuple[str, ...]] = Counter()
+        for load in board.loads.values() if self._labels else ():
+            branch = self.branch(load)
+            for depth in range(1, len(branch) + 1):
+                self._counts[branch[:depth]] += load.services[self._id]
+
+    def improves_balance(self, source: NodeLoad, target: NodeLoad, evens: bool) -> bool:
+        """Return whether moving a task to `target` improves the spread.
+
+        With `evens`, evening out the nodes' total task counts also qualifies.
+        """
+        one, other = self.branch(source), self.branch(target)
+        if one != other:
+            depth = next(depth for depth in count(1) if one[:depth] != other[:depth])
+            return self._counts[one[:depth]] - self._counts[other[:depth]] > 1
+        difference = source.services[self._id] - target.services[self._id]
+        return difference > 1 or (evens and difference == 1 and source.tasks - target.tasks > 1)
+
+    def branch(self, load: NodeLoad) -> tuple[str, ...]:
+        """Return the node's values for the spread labels."""
+        return tuple(node_label_value(load.node, label) for label in self._labels)
+
+
+def _plan_service_moves(
+    view: View, service: Service, board: SimulatedLoads, moved: Collection[str], evens: bool
+) -> Iterator[TaskMove]:
+    steady = (task for task in view.find(Task, "service", service.id) if _is_movable(service, task))
+    tasks = {task.id: task for task in steady if task.id not in moved}
+    while found := _best_move(service, board, tasks.values(), evens):
+        board.move(found.task, board.loads[found.node_id], task_reservation(service.spec.task_template))
+        del tasks[found.task.id]
+        yield found
+
+
+def _is_movable(service: Service, task: Task) -> bool:
+    status = task.status
+    runs = status.state is TaskState.RUNNING and status.healthy and not status.err
+    return runs and task.desired_state is TaskState.RUNNING and task.spec_version == service.spec_version
+
+
+def _best_move(service: Service, board: SimulatedLoads, tasks: Iterable[Task], evens: bool) -> TaskMove | None:
+    """Return a move from the most loaded node to the least loaded node that accepts the task."""
+    spread, template = ServiceSpread(service, board), service.spec.task_template
+    by_node = {task.node_id: task for task in sorted(tasks, key=attrgetter("slot"))}
+    sources = sorted(
+        (board.loads[id] for id in by_node if id in board.loads),
+        key=lambda load: (-load.services[service.id], -load.tasks, load.node.id),
+    )
+    for source in _busiest_per_branch(spread, sources):
+        task, done = by_node[source.node.id], set()
+        for target in board.targets(service.id):
+            if (branch := spread.branch(target)) in done:
+                continue
+            if not spread.improves_balance(source, target, evens):
+                done.add(branch)  # later nodes in this branch are no better
+                if not branch:
+                    break
+            elif all(one.check(target) for one in task_filters(task, template)):
+                return TaskMove(service, task, target.node.id)
+    return None
+
+
+def _busiest_per_branch(spread: ServiceSpread, sources: Iterable[NodeLoad]) -> Iterable[NodeLoad]:
+    """Return the most loaded node of each branch.
+
+    If moving a task from it does not help, moving one from another node of the branch cannot either.
+    """
+    found: dict[tuple[str, ...], NodeLoad] = {}
+    for source in sources:
+        found.setdefault(spread.branch(source), source)
+    return found.values()

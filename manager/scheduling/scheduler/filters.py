@@ -1,0 +1,303 @@
+"""Defines the filters that exclude nodes from running a task.
+
+A filter instance serves one group of identical tasks. `check` tests a node, and `explain` describes why `count` nodes were
+rejected. `alone` is true if no node was rejected for any other reason.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cached_property
+from typing import Protocol
+
+from common.limits import MAX_NETWORK_TASKS
+from common.model import Node, PortConfig, Task, TaskSpec
+from common.model.feature_gates import required_features
+from common.model.service import NodePin, Placement
+from common.model.shared import Platform
+from manager.scheduling.scheduler.constraints import fits_platform, normalize_architecture, parse_constraint
+from manager.scheduling.scheduler.resources import ResourceFilter
+from manager.scheduling.scheduler.usage import (
+    NO_RESERVATION,
+    NodeLoad,
+    overlay_network_ids,
+    port_keys,
+    task_reservation,
+)
+
+_UNCONSTRAINED = Placement()
+
+
+class NodeFilter(Protocol):
+    fixed: bool  # placing more tasks of the group on a node cannot change the result
+
+    def check(self, load: NodeLoad) -> bool: ...
+
+    def explain(self, count: int, *, alone: bool) -> str: ...
+
+
+def is_schedulable(load: NodeLoad) -> bool:
+    """Return whether the node accepts new tasks at all. This is checked once per pass."""
+    return load.node.status.state == "ready" and load.node.spec.availability == "active"
+
+
+class ConstraintFilter:
+    fixed = True
+
+    def __init__(self, texts: Iterable[str]) -> None:
+        self._constraints = {text: parse_constraint(text) for text in texts}
+        self._unmet: dict[str, None] = {}
+
+    def check(self, load: NodeLoad) -> bool:
+        unmet = [text for text, constraint in self._constraints.items() if not constraint.allows(load.node)]
+        self._unmet |= dict.fromkeys(unmet)
+        return not unmet
+
+    def explain(self, count: int, *, alone: bool) -> str:
+        unmet = " and ".join(text for text in self._constraints if text in self._unmet)
+        return f"no node has {unmet}" if alone else f"{_format_node_count(count)} without {unmet}"
+
+
+class PlatformFilter:
+    fixed = True
+
+    def __init__(self, platforms: list[Platform]) -> None:
+        self._platforms = platforms
+        self._rejected_platforms: set[str] = set()
+
+    def check(self, load: NodeLoad) -> bool:
+        fits = fits_platform(load.node, self._platforms)
+        if not fits:
+            self._rejected_platforms.add(_format_platform(load.node.description.platform))
+        return fits
+
+    def explain(self, count: int, *, alone: bool) -> str:
+        wanted = " or ".join(map(_format_platform, self._platforms))
+        return f"the image is for {wanted}, and {_format_node_count(count)} for {' or '.join(sorted(self._rejected_platforms))}"
+
+
+class PinnedNodeFilter:
+    fixed = True
+
+    def __init__(self, pin: NodePin) -> None:
+        self._pin = pin
+
+    def check(self, load: NodeLoad) -> bool:
+        return load.node.id == self._pin.node_id
+
+    def explain(self, count: int, *, alone: bool) -> str:
+        return self._pin.reason or f"only node {self._pin.node_id} will do"
+
+
+class HostPortFilter:
+    """Requires the task's host-mode ports to be free on the node."""
+
+    fixed = False
+
+    def __init__(self, ports: Iterable[PortConfig]) -> None:
+        self._ports = port_keys(ports)
+        self._conflicts: set[tuple[str, int]] = set()
+
+    def check(self, load: NodeLoad) -> bool:
+        taken = load.ports.intersection(self._ports)
+        self._conflicts |= taken
+        return not taken
+
+    def explain(self, count: int, *, alone: bool) -> str:
+        ports = ", ".join(f"{port}/{protocol}" for protocol, port in sorted(self._conflicts))
+        return f"other tasks have port {ports} on {_format_node_count(count)}"
+
+
+class NetworkCapacityFilter:
+    """Requires the node to be below the task limit on each of the task's networks."""
+
+    fixed = False
+
+    def __init__(self, wanted: Iterable[str]) -> None:
+        self._network_ids = [*wanted]
+
+    def check(self, load: NodeLoad) -> bool:
+        return all(load.networks[id] < MAX_NETWORK_TASKS for id in self._network_ids)
+
+    def explain(self, count: int, *, alone: bool) -> str:
+        return f"{_format_node_count(count)} with {MAX_NETWORK_TASKS} tasks on one of its networks, the most that a node can have"
+
+
+class FeatureFilter:
+    """Requires the node's release to support every Shoal extension that the task uses."""
+
+    fixed = True
+
+    def __init__(self, needed: set[str]) -> None:
+        self._needed = needed
+        self._missing: set[str] = set()
+
+    def check(self, load: NodeLoad) -> bool:
+        missing = self._needed.difference(load.node.description.task_fields)
+        self._missing |= missing
+        return not missing
+
+    def explain(self, count: int, *, alone: bool) -> str:
+        return (
+            f"{_format_node_count(count)} with an older release that does not know {', '.join(sorted(self._missing))}"
+        )
+
+
+class ExternalVolumeFilter:
+    """Requires the task's external volumes, which nodes never create, to exist on the node."""
+
+    fixed = True
+
+    def __init__(self, names: Iterable[str]) -> None:
+        self._names = frozenset(names)
+
+    def check(self, load: NodeLoad) -> bool:
+        there = load.node.description.volumes
+        return there is None or self._names.issubset(there)
+
+    def explain(self, count: int, *, alone: bool) -> str:
+        names = ", ".join(sorted(self._names))
+        return (
+            f"no node has the external volume {names}"
+            if alone
+            else f"{_format_node_count(count)} without external volume {names}"
+        )
+
+
+class VolumeLocalityFilter:
+    """Requires the node to have the data of the task's volumes, unless no node has it yet.
+
+    `places` maps each volume name to the IDs of the nodes that have it, and `why` formats the explanation.
+    """
+
+    fixed = False
+
+    def __init__(
+        self,
+        places: Mapping[str, frozenset[str]],
+        why: Callable[[str, Iterable[str]], str] = lambda name, ids: f"volume {name} is on {', '.join(ids)}",
+    ) -> None:
+        self.volume_nodes = dict(places)
+        self._explain_location = why
+        self._missing_volumes: dict[str, None] = {}
+
+    def check(self, load: NodeLoad) -> bool:
+        missing = [name for name, nodes in self.volume_nodes.items() if nodes and load.node.id not in nodes]
+        self._missing_volumes |= dict.fromkeys(missing)
+        return not missing
+
+    def pin_to_node(self, node_id: str) -> None:
+        """Record that a task was placed on the node, so that the remaining tasks follow the data."""
+        self.volume_nodes = dict.fromkeys(self.volume_nodes, frozenset((node_id,)))
+
+    def explain(self, count: int, *, alone: bool) -> str:
+        return "; ".join(self._explain_location(name, self.volume_nodes[name]) for name in self._missing_volumes)
+
+
+class MaxReplicasFilter:
+    fixed = False
+
+    def __init__(self, service_id: str, limit: int) -> None:
+        self._service = service_id
+        self._limit = limit
+
+    def check(self, load: NodeLoad) -> bool:
+        return load.services[self._service] < self._limit
+
+    def explain(self, count: int, *, alone: bool) -> str:
+        tasks = "1 task" if self._limit == 1 else f"{self._limit} tasks"
+        return f"max replicas per node: {_format_node_count(count)} {'has' if count == 1 else 'have'} {tasks}"
+
+
+def placement_filters(placement: Placement) -> Iterator[NodeFilter]:
+    """Yield the filters that define a service's eligible nodes.
+
+    Global services run only on these, and tasks leave a node that stops passing.
+    """
+    if placement.constraints:
+        yield ConstraintFilter(placement.constraints)
+    if placement.platforms:
+        yield PlatformFilter(placement.platforms)
+    if placement.pinned:
+        yield PinnedNodeFilter(placement.pinned)
+
+
+def external_volumes(spec: TaskSpec) -> list[str]:
+    """Return the names of the spec's external volumes, excluding templated names."""
+    mounts = spec.container_spec.mounts if spec.container_spec else ()
+    return [mount.source for mount in mounts if mount.external and "{{" not in mount.source]
+
+
+def node_allows(node: Node, spec: TaskSpec) -> bool:
+    """Return whether the node satisfies the spec's placement rules, regardless of its load."""
+    return all(filter.check(NodeLoad(node)) for filter in placement_filters(spec.placement or _UNCONSTRAINED))
+
+
+def task_filters(task: Task, spec: TaskSpec) -> Iterator[NodeFilter]:
+    """Yield the filters for a new task, except for the `is_schedulable` check.
+
+    Placement filters come first, because free resources are only worth reporting for nodes that are otherwise eligible.
+    """
+    placement = spec.placement or _UNCONSTRAINED
+    yield from placement_filters(placement)
+    if beyond := required_features(spec, task.endpoint_ports):
+        yield FeatureFilter(beyond)
+    if (wanted := task_reservation(spec)) != NO_RESERVATION:
+        yield ResourceFilter(wanted)
+    if task.endpoint_ports:
+        yield HostPortFilter(task.endpoint_ports)
+    if networks := [*overlay_network_ids(task)]:
+        yield NetworkCapacityFilter(networks)
+    if external := external_volumes(spec):
+        yield ExternalVolumeFilter(external)
+    if placement.max_replicas:
+        yield MaxReplicasFilter(task.service_id, placement.max_replicas)
+
+
+class FilterPipeline:
+    """Runs nodes through the filters while a group is being placed, and counts each filter's rejections for the error message.
+
+    `away` holds the unschedulable nodes. It is consumed only when `reason` is read.
+    """
+
+    def __init__(self, filters: Iterable[NodeFilter], away: Iterable[NodeLoad]) -> None:
+        self._filters = [*filters]
+        self._dynamic_filters = [filter for filter in self._filters if not filter.fixed]
+        self._passed: set[str] = set()
+        self._rejections: Counter[NodeFilter] = Counter()
+        self._unschedulable = away
+
+    def fits(self, load: NodeLoad) -> bool:
+        id = load.node.id
+        for filter in self._dynamic_filters if id in self._passed else self._filters:
+            if not filter.check(load):
+                self._rejections[filter] += 1
+                return False
+        self._passed.add(id)
+        return True
+
+    @cached_property
+    def reason(self) -> str:
+        """The error message for a task that fits on no node. It is cached, so read it only after all nodes have been rejected."""
+        away = Counter(map(_unschedulable_reason, self._unschedulable))
+        alone = len(self._rejections) + len(away) == 1
+        reasons = [filter.explain(count, alone=alone) for filter, count in self._rejections.most_common()]
+        reasons += [
+            f"{_format_node_count(count)} {'is' if count == 1 else 'are'} {what}" for what, count in away.most_common()
+        ]
+        return f"no suitable node ({'; '.join(reasons)})" if reasons else "no suitable node"
+
+
+def _unschedulable_reason(load: NodeLoad) -> str:
+    if load.node.status.state != "ready":
+        return load.node.status.state
+    return {"pause": "paused", "drain": "drained"}[load.node.spec.availability]
+
+
+def _format_platform(platform: Platform) -> str:
+    return f"{platform.os or 'linux'}/{normalize_architecture(platform.architecture)}"
+
+
+def _format_node_count(count: int) -> str:
+    return "1 node" if count == 1 else f"{count} nodes"

@@ -1,0 +1,97 @@
+"""Predicts whether the new tasks of a deploy can be scheduled on the current nodes, using the scheduler's own rules."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import filterfalse
+from operator import attrgetter
+
+from msgspec.structs import replace
+
+from common.model import Service, Task, TaskState, UpdateConfig
+from common.model.shared import GenericResource
+from manager.scheduling.scheduler.filters import FilterPipeline, is_schedulable, task_filters
+from manager.scheduling.scheduler.placement import build_spread_tree, spread_labels
+from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, claim_generic_resources, task_reservation
+from manager.stacks.overlay_view import OverlayView
+from manager.stacks.plan import Plan, PlanStep
+from manager.stacks.planner import PlannedDeploy
+from manager.state.slots import desired_replicas, new_task, should_run
+from manager.state.specs import host_ports
+from manager.store.base import Delete, View
+
+
+def annotate_capacity(view: View, deploy: PlannedDeploy) -> Plan:
+    """Return the plan with a scheduling error on each service whose new tasks do not fit. Global services are not checked."""
+    planned = OverlayView(view)
+    for change in deploy.changes:
+        object = change.object
+        if isinstance(change, Delete) or (isinstance(object, Task) and object.desired_state is TaskState.REMOVE):
+            planned.delete(object)
+        else:
+            planned.put(object)
+    changed = ((step.name, _changed_service(planned, step)) for step in deploy.plan.steps)
+    services = {name: service for name, service in changed if service is not None}
+    restarted = {step.name for step in deploy.plan.steps if step.restarts}
+    for name in restarted.intersection(services):
+        if _update_config(services[name]).order != "start-first":
+            for task in view.find(Task, "service", services[name].id):
+                planned.delete(task)
+    loads = NodeLoadCache().node_loads(planned)
+    ready = sorted(filter(is_schedulable, loads), key=lambda load: load.node.id)
+    found = {
+        name: _simulate_placement(planned, service, loads, ready, name in restarted)
+        for name, service in services.items()
+    }
+    steps = [replace(step, trouble=found[step.name]) if found.get(step.name) else step for step in deploy.plan.steps]
+    return replace(deploy.plan, steps=steps)
+
+
+def _changed_service(view: View, step: PlanStep) -> Service | None:
+    if step.kind != "service" or step.action not in ("create", "update"):
+        return None
+    return next(iter(view.find(Service, "name", step.name.lower())), None)
+
+
+def _simulate_placement(
+    view: View, service: Service, loads: list[NodeLoad], ready: list[NodeLoad], restarted: bool
+) -> str:
+    """Simulate placing the service's new tasks, and return why one does not fit, or "". Placed tasks count against later services."""
+    spec = service.spec.task_template
+    tasks = _new_tasks(view, service, restarted)
+    first = next(tasks, None)
+    if first is None:
+        return ""
+    ready.sort(key=attrgetter("tasks"))
+    wanted, verdicts = (
+        task_reservation(spec),
+        FilterPipeline(task_filters(first, spec), filterfalse(is_schedulable, loads)),
+    )
+    nodes = build_spread_tree(service.id, ready, spread_labels(spec), frozenset())
+    for task in (first, *tasks):
+        load = nodes.best_node(verdicts.fits)
+        if load is None:
+            return verdicts.reason
+        load.add_task(replace(task, assigned_generic_resources=_claim_generic_resources(load, service)), wanted)
+        nodes.record_placement()
+    return ""
+
+
+def _claim_generic_resources(load: NodeLoad, service: Service) -> tuple[GenericResource, ...]:
+    return tuple(claim_generic_resources(load, task_reservation(service.spec.task_template).generic_resources) or ())
+
+
+def _new_tasks(view: View, service: Service, restarted: bool) -> Iterator[Task]:
+    there = sum(map(should_run, view.find(Task, "service", service.id)))
+    count = desired_replicas(service.spec.mode) or 0
+    if restarted and there:  # start-first: new tasks run next to old ones, one batch at a time
+        count = min(count, _update_config(service).parallelism or count)
+    else:
+        count -= there
+    ports = tuple(host_ports(service.spec))
+    for slot in range(1, count + 1):
+        yield replace(new_task(service, f"new{slot}", slot=slot), endpoint_ports=ports)
+
+
+def _update_config(service: Service) -> UpdateConfig:
+    return service.spec.update_config or UpdateConfig()

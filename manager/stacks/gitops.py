@@ -1,0 +1,80 @@
+"""Store changes for GitOps sync: enable it for a stack, deploy a commit, and disable it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from common.errors import InvalidArgument, NotFound
+from common.fs.gitsource import normalize_git_url
+from common.ids import object_id
+from common.model import SECOND, GitOpsSource, Secret, Stack, StackSpec
+from common.protocol.gitops_api import FetchProjectResponse
+from manager.stacks.planner import plan_deploy
+from manager.stacks.revisions import find_stack
+from manager.stacks.translate import PreparedDeployment
+from manager.state import pull_credentials
+from manager.state.vault import Vault
+from manager.store.base import Change, Delete, Put, View
+
+_INVALID_BRANCH_CHARS = frozenset(" ~^:?*[\\")
+
+
+def validate_gitops_settings(wanted: GitOpsSource) -> GitOpsSource:
+    """Validate and normalize GitOps settings. Raises InvalidArgument."""
+    if not wanted.branch.isprintable() or _INVALID_BRANCH_CHARS & {*wanted.branch}:
+        raise InvalidArgument(f"invalid branch {wanted.branch!r}: give the name of a branch, as main")
+    if not wanted.path.strip("/") or "\0" in wanted.path:
+        raise InvalidArgument(f"invalid path {wanted.path!r}: give that of the compose file in the repository")
+    if wanted.every < SECOND:
+        raise InvalidArgument("a repository can be asked once a second at most")
+    return replace(wanted, url=normalize_git_url(wanted.url))
+
+
+def enable_sync(
+    view: View, name: str, wanted: GitOpsSource, vault: Vault, given: str = "", ids: Callable[[], str] = object_id
+) -> list[Change]:
+    """Enable GitOps sync and reset its state. `given` holds registry credentials for the images. Raises Conflict, NotFound."""
+    if wanted.secret:
+        repository_secret(view, wanted)
+    stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
+    sealed = pull_credentials.seal_stack_credentials(vault, stack.id, given)
+    return [Put(replace(stack, follow=wanted, commit="", trouble="", hosts="", accounts=sealed))]
+
+
+def disable_sync(view: View, name: str) -> list[Change]:
+    """Disable GitOps sync, and delete the stack record if it has no revisions. Raises NotFound."""
+    stack = find_stack(view, name)
+    if stack is None or stack.follow is None:
+        raise NotFound(f"stack {name} follows no repository", ("stack", name))
+    alone = replace(stack, follow=None, commit="", trouble="", hosts="", accounts=b"")
+    return [Put(alone) if stack.revisions else Delete(stack)]
+
+
+def repository_secret(view: View, wanted: GitOpsSource) -> Secret:
+    """Return the secret used to access the repository. Raises NotFound."""
+    found = next(iter(view.find(Secret, "name", wanted.secret.lower())), None)
+    if found is None:
+        raise NotFound(f"secret {wanted.secret} is not there: create it by `shoal secret create {wanted.secret} FILE`")
+    return found
+
+
+def stack_if_unchanged(view: View, asked: Stack) -> Stack | None:
+    """Return the current stack, or None if it was deleted or its GitOps settings or commit changed since `asked` was read."""
+    stack = view.get(Stack, asked.id)
+    same = stack is not None and (stack.follow, stack.commit) == (asked.follow, asked.commit)
+    return stack if same else None
+
+
+def deploy_commit(
+    view: View, asked: Stack, found: FetchProjectResponse, prepared: PreparedDeployment, vault: Vault
+) -> list[Change]:
+    """Return the changes that deploy a commit and record its hash, so that no other manager redeploys it. Raises DeployRejected."""
+    stack = stack_if_unchanged(view, asked)
+    if stack is None:
+        return []
+    changes = plan_deploy(view, prepared, vault, note=f"commit {found.commit[:12]}").changes
+    revised = next((change.object for change in changes if isinstance(change.object, Stack)), stack)
+    others = [change for change in changes if not isinstance(change.object, Stack)]
+    return [*others, Put(replace(revised, commit=found.commit, trouble="", hosts=found.hosts))]

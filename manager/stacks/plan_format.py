@@ -1,0 +1,88 @@
+"""Formats service changes for a plan: URLs, ports, volumes and environment variables appear in compose notation."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from common.model import PortConfig, Service, ServiceSpec
+from common.model.service import ContainerSpec
+from common.model.shared import Mount
+from common.web.service_routes import all_routes
+from manager.stacks.spec_diff import FieldChange
+from manager.state import cluster_credentials
+from manager.store.base import View
+
+_WEB_FIELD = "x-shoal.web"
+# The scalar fields shown for a new service. The rest can be read in the compose file.
+_NEW_SERVICE_FIELDS = ("image", "deploy.replicas", "deploy.update_config.canary", "deploy.update_config.then")
+
+
+def describe_new_service(spec: ServiceSpec, fields: Iterable[FieldChange]) -> list[FieldChange]:
+    """Summarize a new service. Environment variables are listed by name only, because their values may be secret."""
+    container = spec.task_template.container_spec or ContainerSpec()
+    pieces = {
+        _WEB_FIELD: _route_urls(spec),
+        "deploy.autoscale": [f"{spec.autoscale.min} to {spec.autoscale.max} tasks"] if spec.autoscale else [],
+        "x-shoal.schedule": [f"{spec.schedule.cron} ({spec.schedule.timezone or 'UTC'})"] if spec.schedule else [],
+        "ports": _format_ports(spec),
+        "environment": [setting.partition("=")[0] for setting in container.env],
+        "volumes": [*_format_mounts(spec).values()],
+        "secrets": [secret.secret_name for secret in container.secrets],
+        "configs": [config.config_name for config in container.configs],
+    }
+    told = [FieldChange(name=name, new=", ".join(texts)) for name, texts in pieces.items() if texts]
+    return [*(field for field in fields if field.name in _NEW_SERVICE_FIELDS), *told]
+
+
+def describe_changed_service(old: ServiceSpec, new: ServiceSpec, fields: Iterable[FieldChange]) -> list[FieldChange]:
+    before, after = (
+        {_WEB_FIELD: ", ".join(_route_urls(spec)), "ports": ", ".join(_format_ports(spec)), **_format_mounts(spec)}
+        for spec in (old, new)
+    )
+    pieces = [FieldChange(name=name, old=text, new=after.get(name, "")) for name, text in before.items()]
+    pieces += [FieldChange(name=name, new=text) for name, text in after.items() if name not in before]
+    changed = [piece for piece in pieces if piece.old != piece.new]
+    told = tuple(f"{piece.name}." for piece in changed)
+    return [*(field for field in fields if not field.name.startswith(told)), *changed]
+
+
+def describe_registry_credentials(view: View, old: Service | None, new: Service) -> list[FieldChange]:
+    """List the cluster registry credentials that the service starts to use, and any failing ones that it uses."""
+    had = cluster_credentials.credentials_for_service(view, old) if old else []
+    news = [one for one in cluster_credentials.credentials_for_service(view, new) if one.trouble or one not in had]
+    return (
+        [FieldChange(name="registry account", new=", ".join(map(cluster_credentials.describe_credentials, news)))]
+        if news
+        else []
+    )
+
+
+def collapse_volume_fields(names: Iterable[str]) -> list[str]:
+    """Return the field names with all volume fields collapsed into "volumes"."""
+    short = ("volumes" if name.startswith("volumes.") else name for name in names)
+    return [*dict.fromkeys(short)]
+
+
+def _route_urls(spec: ServiceSpec) -> list[str]:
+    return [address.url for address in all_routes(spec)]
+
+
+def _format_ports(spec: ServiceSpec) -> list[str]:
+    return [*map(_format_port, spec.endpoint_spec.ports if spec.endpoint_spec else ())]
+
+
+def _format_port(port: PortConfig) -> str:
+    outside = ":".join(filter(None, (port.host_ip, str(port.published_port or ""))))
+    text = f"{outside}:{port.target_port}" if outside else str(port.target_port)
+    protocol = "" if port.protocol == "tcp" else f"/{port.protocol}"
+    return f"{text}{protocol}{' (host)' if port.publish_mode == 'host' and not port.host_ip else ''}"
+
+
+def _format_mounts(spec: ServiceSpec) -> dict[str, str]:
+    container = spec.task_template.container_spec or ContainerSpec()
+    return {f"volumes.{mount.target}": _format_mount(mount) for mount in container.mounts}
+
+
+def _format_mount(mount: Mount) -> str:
+    source = mount.type if mount.type == "tmpfs" else mount.source
+    return ":".join(filter(None, (source, mount.target, "ro" if mount.read_only else "")))

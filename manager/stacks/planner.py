@@ -1,0 +1,185 @@
+"""Computes the transaction that brings a stack in line with a project, and the plan that describes it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from common.compose.errors import ComposeError
+from common.compose.names import STACK_LABEL
+from common.errors import NotFound, ShoalError
+from common.ids import object_id
+from common.model import Config, Network, PinnedImage, Secret, Service, ServiceSpec, Stack, StackSpec
+from common.model.feature_gates import CONTAINER_EXTENSIONS
+from manager.loops.reaper import service_removal_changes
+from manager.stacks import volume_warnings
+from manager.stacks.legacy import STACK_DEPLOY_NOTE, keep_legacy_services
+from manager.stacks.networks import plan_network
+from manager.stacks.object_plan import ObjectPlan
+from manager.stacks.overlay_view import OverlayView
+from manager.stacks.partial_deploy import keep_inactive_services, merge_with_current_revision, select_services
+from manager.stacks.plan import DeployRejected, Plan, PlanStep
+from manager.stacks.revisions import append_revision, find_stack
+from manager.stacks.secrets_configs import file_kinds, plan_secret_or_config
+from manager.stacks.services import DesiredService, MissingReference, plan_service
+from manager.stacks.translate import PreparedDeployment
+from manager.stacks.volumes import plan_new_volumes
+from manager.state.traefik_labels import traefik_label_warnings
+from manager.state.vault import Vault
+from manager.store.base import Change, Delete, Put, View
+from manager.validation.version_skew import find_outdated_manager
+
+
+class PlannedDeploy(NamedTuple):
+    plan: Plan
+    changes: list[Change]
+
+
+def plan_deploy(
+    view: View, prepared: PreparedDeployment, vault: Vault, *, note: str = "", ids: Callable[[], str] = object_id
+) -> PlannedDeploy:
+    """Return the plan and the store changes for a deploy. Raises DeployRejected with all errors found."""
+    prepared = keep_legacy_services(view, prepared)
+    if prepared.deployment.only and not prepared.found.faults:
+        prepared = select_services(view, prepared)
+    prepared = keep_inactive_services(view, prepared)
+    name, wanted, found, *_ = prepared
+    work = _DeployPlanner(view, prepared, vault, ids)
+    if work.errors:
+        raise DeployRejected(work.errors)
+    stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
+    note = note or (STACK_DEPLOY_NOTE if wanted.keep_networks else "")
+    partly = wanted.only or wanted.inactive
+    revised = append_revision(
+        view, stack, merge_with_current_revision(view, stack, wanted, vault) if partly else wanted, vault, note
+    )
+    notes = [*wanted.notes, *found.notes, *volume_warnings.placement_warnings(view, prepared.services)]
+    notes += [
+        f"service {key}: {text}"
+        for key, spec in prepared.services.items()
+        for text in traefik_label_warnings(view, spec)
+    ]
+    if older := find_outdated_manager(view, CONTAINER_EXTENSIONS[0]):
+        notes = [*notes, f"manager {older} is of an earlier release, which knows no revisions: none is kept"]
+        revised = stack
+    if revised is not stack:
+        work.changes.append(Put(revised))
+    changed = any(step.action != "keep" or step.restarts for step in work.steps)
+    steps = [*plan_new_volumes(view, prepared), *work.steps]
+    plan = Plan(name=name, revision=revised.current_revision.number, changed=changed, steps=steps, notes=notes)
+    return PlannedDeploy(plan, work.changes)
+
+
+class _DeployPlanner:
+    """Plans each object in turn, validating it against the state that the earlier changes produce."""
+
+    def __init__(self, view: View, prepared: PreparedDeployment, vault: Vault, ids: Callable[[], str]) -> None:
+        name, wanted, found, services, spared = prepared
+        self.changes: list[Change] = []
+        self.steps: list[PlanStep] = []
+        self.errors = [*found.faults]
+        self._stack_name, self._deployment, self._vault, self._new_id = name, wanted, vault, ids
+        self._view, self._planned_view = view, OverlayView(view)
+        for key, request in found.networks.items():
+            self._plan_object(
+                f"networks.{key}", plan_network, self._planned_view, key, request, ids(), wanted.keep_networks
+            )
+        for section, requests in (("secrets", found.secrets), ("configs", found.configs)):
+            for key, request in requests.items():
+                self._plan_secret_or_config(section, key, request)
+        self._plan_services(services, spared)
+        if wanted.only or spared:
+            return
+        self._remove_orphans(Network, found.networks.values())
+        self._remove_orphans(Secret, found.secrets.values())
+        self._remove_orphans(Config, found.configs.values())
+
+    def _plan_object(self, where: str, make: Callable[..., ObjectPlan], *given: Any) -> None:
+        """Plan one object with `make`. Record a failure as an error at location `where` in the compose file."""
+        try:
+            part = make(*given)
+        except (NotFound, MissingReference) as error:
+            if not self.errors:  # otherwise it may be caused by an earlier error
+                self.errors.append(error if isinstance(error, ComposeError) else ComposeError(where, error.message))
+        except ComposeError as fault:
+            self.errors.append(fault)
+        except ShoalError as error:
+            self.errors.append(ComposeError(where, error.message))
+        else:
+            self._add_object_plan(part)
+
+    def _add_object_plan(self, part: ObjectPlan) -> None:
+        self.steps.append(part.step)
+        for change in part.changes:
+            self.changes.append(change)
+            if isinstance(change, Delete):
+                self._planned_view.delete(change.object)
+            else:
+                object = change.object
+                self._planned_view.put(_without_allocated_ports(object) if isinstance(object, Service) else object)
+
+    def _plan_secret_or_config(self, section: str, key: str, request: dict[str, Any]) -> None:
+        where = f"{section}.{key}"
+        data = self._deployment.contents.get(where, b"")
+        self._plan_object(
+            where,
+            plan_secret_or_config,
+            self._planned_view,
+            file_kinds(self._vault)[section],
+            self._stack_name,
+            key,
+            request,
+            data,
+            self._new_id(),
+        )
+
+    def _plan_services(self, wanted: dict[str, ServiceSpec], spared: Collection[str]) -> None:
+        present = {
+            service.spec.name.lower(): service for service in self._view.find(Service, "stack", self._stack_name)
+        }
+        names = {spec.name.lower() for spec in wanted.values()}
+        for name, service in present.items():
+            if name in names:
+                self._planned_view.put(_without_ports(service))  # a service may take over a port that another releases
+            elif not (service.pending_delete or self._deployment.only or service.spec.name in spared):
+                step = PlanStep(kind="service", name=service.spec.name, action="remove")
+                self._add_object_plan(ObjectPlan(step, tuple(service_removal_changes(self._view, service))))
+        for key, spec in wanted.items():
+            name = spec.name.lower()
+            known = present.get(name) or next(iter(self._view.find(Service, "name", name)), None)
+            image = self._deployment.images.get(key, PinnedImage())
+            wish = DesiredService(
+                key, spec, image, self._deployment.accounts.get(key, ""), self._deployment.renew_volumes
+            )
+            if known:
+                self._planned_view.put(known)
+            self._plan_object(
+                f"services.{key}",
+                plan_service,
+                self._planned_view,
+                wish,
+                self._stack_name,
+                known,
+                self._vault,
+                self._new_id,
+            )
+
+    def _remove_orphans(self, kind: type[Any], wanted: Iterable[dict[str, Any]]) -> None:
+        """Mark objects that are no longer in the project for deletion. A control loop deletes them when they are unused."""
+        names = {request["Name"].lower() for request in wanted}
+        for object in self._view.all(kind):
+            ours = object.spec.labels.get(STACK_LABEL) == self._stack_name and not object.pending_delete
+            if ours and object.spec.name.lower() not in names:
+                step = PlanStep(kind=kind.__name__.lower(), name=object.spec.name, action="remove")
+                self._add_object_plan(ObjectPlan(step, (Put(replace(object, pending_delete=True)),)))
+
+
+def _without_allocated_ports(service: Service) -> Service:
+    """Clear the service's allocated ports, so that only the ports in its spec count."""
+    return replace(service, endpoint=replace(service.endpoint, ports=[]))
+
+
+def _without_ports(service: Service) -> Service:
+    return _without_allocated_ports(replace(service, spec=replace(service.spec, endpoint_spec=None)))

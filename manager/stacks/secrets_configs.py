@@ -1,0 +1,90 @@
+"""Plans a stack's secrets and configs.
+
+Changed content creates a new object with the same name, and services are updated to use it.
+
+The old object is renamed and retained for as long as a service uses it or could roll back to it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from common.api.parse import parse_object
+from common.compose.errors import ComposeError
+from common.compose.names import STACK_LABEL
+from common.model import Config, ConfigSpec, Secret, SecretSpec
+from manager.stacks.object_plan import ObjectPlan
+from manager.stacks.plan import PlanStep
+from manager.stacks.spec_diff import FieldChange, diff_structs
+from manager.state.vault import Vault
+from manager.store.base import Put, View
+from manager.validation.confinement import check_stack_prefix
+from manager.validation.secrets_configs import check_config, check_secret
+
+SecretOrConfig = Secret | Config
+_MAX_NAME_LENGTH = 64
+
+
+class FileKind(NamedTuple):
+    """The differences between secrets and configs. `sealed` prepares a spec for storage, and `data` returns an object's plaintext."""
+
+    name: str
+    of: type[Any]
+    spec: type[Any]
+    check: Callable[[Any], None]
+    sealed: Callable[[str, Any], Any]
+    data: Callable[[Any], bytes]
+
+
+def file_kinds(vault: Vault) -> Mapping[str, FileKind]:
+    """Return the kinds, keyed by compose file section."""
+    return {
+        "secrets": FileKind(
+            "secret",
+            Secret,
+            SecretSpec,
+            check_secret,
+            lambda id, spec: replace(spec, data=vault.seal(id, spec.data)),
+            lambda secret: vault.unseal_secret(secret).spec.data,
+        ),
+        "configs": FileKind(
+            "config", Config, ConfigSpec, check_config, lambda id, spec: spec, lambda config: bytes(config.spec.data)
+        ),
+    }
+
+
+def plan_secret_or_config(
+    view: View, kind: FileKind, stack: str, key: str, request: dict[str, Any], data: bytes, id: str
+) -> ObjectPlan:
+    """Plan one secret or config. `request` is the body of POST /secrets/create or /configs/create. Raises InvalidArgument."""
+    spec = replace(parse_object(request, kind.spec), data=data)
+    kind.check(spec)
+    check_stack_prefix(view, kind.of, spec.name)
+    step = PlanStep(kind=kind.name, name=spec.name, key=f"{kind.name}s.{key}", action="keep")
+    new = Put(kind.of(id=id, spec=kind.sealed(id, spec)))
+    known: SecretOrConfig | None = next(iter(view.find(kind.of, "name", spec.name.lower())), None)
+    if known is None:
+        return ObjectPlan(replace(step, action="create"), (new,))
+    if kind.data(known) != data or known.spec.templating != spec.templating:
+        if known.spec.labels.get(STACK_LABEL) != stack:
+            raise ComposeError(
+                f"{kind.name}s.{key}",
+                f"{kind.name} {spec.name} is there with other content, and is not this stack's: name another one, "
+                "or declare it as external",
+            )
+        changed = FieldChange(name="content", old="old content", new="new content")
+        return ObjectPlan(replace(step, action="update", fields=[changed]), (Put(mark_superseded(known)), new))
+    if known.spec.labels == spec.labels and not known.pending_delete:
+        return ObjectPlan(step)
+    fields = diff_structs(SecretSpec(labels=known.spec.labels), SecretSpec(labels=spec.labels))
+    kept = replace(known, spec=replace(known.spec, labels=spec.labels), pending_delete=False)
+    return ObjectPlan(replace(step, action="update", fields=fields), (Put(kept),))
+
+
+def mark_superseded(file: Any) -> Any:
+    """Rename an object to free its name for a replacement, and mark it for deletion when unused."""
+    room = _MAX_NAME_LENGTH - len(file.id) - 1
+    return replace(file, spec=replace(file.spec, name=f"{file.spec.name[:room]}.{file.id}"), pending_delete=True)

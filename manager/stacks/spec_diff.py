@@ -1,0 +1,148 @@
+"""Compares two specs field by field, and names the fields as compose files do."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+
+from common.compose import schedule
+from common.compose.extensions import SIMPLE_FIELDS
+from common.compose.names import COMPOSE_MODE_LABEL, IMAGE_LABEL, VOLUMES_RENEWED_LABEL
+from common.model import Network, ServiceSpec
+from common.model.base import Spec
+from common.notation import autoscale
+from common.notation.units import duration_text
+from manager.store.base import View
+
+_CONTAINER_PREFIX, _TASK_PREFIX = "TaskTemplate.ContainerSpec.", "TaskTemplate."
+_COMPOSE_NAMES = {
+    f"{_CONTAINER_PREFIX}Image": "image",
+    f"{_CONTAINER_PREFIX}Env": "environment",
+    f"{_CONTAINER_PREFIX}Command": "entrypoint",
+    f"{_CONTAINER_PREFIX}Args": "command",
+    f"{_CONTAINER_PREFIX}Labels": "labels",
+    f"{_CONTAINER_PREFIX}Mounts": "volumes",
+    f"{_CONTAINER_PREFIX}Hosts": "extra_hosts",
+    f"{_CONTAINER_PREFIX}Dir": "working_dir",
+    f"{_CONTAINER_PREFIX}Healthcheck": "healthcheck",
+    f"{_CONTAINER_PREFIX}Secrets": "secrets",
+    f"{_CONTAINER_PREFIX}Configs": "configs",
+    **{f"{_CONTAINER_PREFIX}{field}": key for key, (field, _) in SIMPLE_FIELDS.items()},
+    f"{_CONTAINER_PREFIX}OnChange": "x-shoal.on_change",
+    f"{_CONTAINER_PREFIX}OnUnhealthy": "x-shoal.on_unhealthy",
+    f"{_CONTAINER_PREFIX}Devices": "devices",
+    f"{_CONTAINER_PREFIX}DeviceRequests": "devices",
+    f"{_CONTAINER_PREFIX}Links": "links",
+    f"{_TASK_PREFIX}Networks": "networks",
+    f"{_TASK_PREFIX}LogDriver": "logging",
+    f"{_TASK_PREFIX}Resources.Limits": "deploy.resources.limits",
+    f"{_TASK_PREFIX}Resources.Reservations": "deploy.resources.reservations",
+    f"{_TASK_PREFIX}RestartPolicy": "deploy.restart_policy",
+    f"{_TASK_PREFIX}Placement": "deploy.placement",
+    f"{_TASK_PREFIX}Placement.Pinned": "node",
+    "DependsOn": "depends_on",
+    "Web": "x-shoal.web",
+    "Autoscale": "deploy.autoscale",
+    **{f"Autoscale.{field}": f"deploy.autoscale.{key}" for key, (field, _) in autoscale.KEYS.items()},
+    "OneByOne": "x-shoal.one_by_one",
+    "Schedule": "x-shoal.schedule",
+    **{f"Schedule.{field}": f"x-shoal.schedule.{key}" for key, (field, _) in schedule.KEYS.items()},
+    "EndpointSpec.Ports": "ports",
+    "EndpointSpec.Mode": "deploy.endpoint_mode",
+    "Mode.Replicated.Replicas": "deploy.replicas",
+    "Canary.Tasks": "deploy.update_config.canary",
+    "Canary.Quiet": "deploy.update_config.then",
+    "UpdateConfig": "deploy.update_config",
+    "RollbackConfig": "deploy.rollback_config",
+    "Labels": "deploy.labels",
+}
+_HIDDEN_FIELDS = {
+    "Confined",
+    "Traefik",
+    *(f"deploy.labels.{label}" for label in (COMPOSE_MODE_LABEL, IMAGE_LABEL, VOLUMES_RENEWED_LABEL)),
+}
+_IMPLICIT_DEFAULTS = {f"{_TASK_PREFIX}RestartPolicy.Condition": "any"}  # values of omitted fields
+_DURATION_FIELDS = ("Autoscale.DownAfter", "Schedule.StartDeadline", "Canary.Quiet")
+# keys that identify list entries
+_LIST_ENTRY_KEYS = (
+    "Service",
+    "SecretName",
+    "ConfigName",
+    "Target",
+    "Name",
+    "TargetPort",
+    "PathInContainer",
+    "Host",
+)
+
+
+class FieldChange(Spec, frozen=True, kw_only=True):
+    """A changed field. `old` and `new` are formatted values, or "" if unset."""
+
+    name: str
+    old: str = ""
+    new: str = ""
+
+
+def diff_service_specs(view: View, old: ServiceSpec, new: ServiceSpec) -> list[FieldChange]:
+    found = _diff_values(_with_network_names(view, old), _with_network_names(view, new))
+    return [field for field in found if field.name not in _HIDDEN_FIELDS]
+
+
+def diff_structs(old: msgspec.Struct, new: msgspec.Struct) -> list[FieldChange]:
+    return _diff_values(msgspec.to_builtins(old), msgspec.to_builtins(new))
+
+
+def _with_network_names(view: View, spec: ServiceSpec) -> dict[str, Any]:
+    """Convert a spec to a dict, with network names instead of IDs."""
+    raw: dict[str, Any] = msgspec.to_builtins(spec)
+    for attachment in raw.get("TaskTemplate", {}).get("Networks", ()):
+        network = view.get(Network, attachment["Target"])
+        attachment["Target"] = network.spec.name if network else attachment["Target"]
+    return raw
+
+
+def _diff_values(old: Any, new: Any) -> list[FieldChange]:
+    before, after = dict(_flatten(old, "")), dict(_flatten(new, ""))
+    pairs = {
+        path: [side.get(path, _IMPLICIT_DEFAULTS.get(path, "")) for side in (before, after)]
+        for path in {**before, **after}
+    }
+    return [_field_change(path, old, new) for path, (old, new) in pairs.items() if old != new]
+
+
+def _field_change(path: str, old: str, new: str) -> FieldChange:
+    for id in (".SecretID", ".ConfigID"):
+        if path.endswith(id) and old and new:
+            return FieldChange(name=_compose_name(path.removesuffix(id)), old="old content", new="new content")
+    return FieldChange(name=_compose_name(path), old=old, new=new)
+
+
+def _compose_name(path: str) -> str:
+    known = max((name for name in _COMPOSE_NAMES if path == name or path.startswith(f"{name}.")), key=len, default="")
+    if known:
+        return _COMPOSE_NAMES[known] + path[len(known) :]
+    return path.removeprefix(_CONTAINER_PREFIX).removeprefix(_TASK_PREFIX)
+
+
+def _flatten(value: Any, path: str) -> Iterator[tuple[str, str]]:
+    """Yield (path, text) for each leaf value. List entries are addressed by their identifying key if they have one."""
+    if isinstance(value, dict):
+        for key, item in value.items():
+            yield from _flatten(item, f"{path}.{key}" if path else key)
+    elif isinstance(value, list) and value and all(isinstance(item, dict) for item in value):
+        for number, item in enumerate(value):
+            known_by = next((str(item[key]) for key in _LIST_ENTRY_KEYS if key in item), str(number))
+            yield from _flatten(item, f"{path}.{known_by}")
+    elif path == f"{_CONTAINER_PREFIX}Env":
+        for setting in value:
+            name, _, text = setting.partition("=")
+            yield f"{path}.{name}", text
+    elif path in _DURATION_FIELDS:
+        yield path, duration_text(value)
+    elif isinstance(value, str):
+        yield path, value
+    else:
+        yield path, msgspec.json.encode(value).decode()

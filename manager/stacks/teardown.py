@@ -1,0 +1,73 @@
+"""Removes a stack. Its services stop immediately, and its other objects are deleted when they are no longer in use."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL, StackContext, anonymous_volume_pattern, is_external
+from common.errors import NotFound
+from common.ids import object_id
+from common.model import Config, Network, Secret, Service, Stack, Volume, VolumeSpec
+from manager.loops.reaper import service_removal_changes
+from manager.stacks.plan import PlanStep
+from manager.stacks.revisions import find_stack
+from manager.stacks.volumes import stack_volume_names
+from manager.state.volume_references import find_referencing_services
+from manager.state.volumes import volumes_matching_source
+from manager.store.base import Change, Delete, Put, View
+
+
+def plan_stack_removal(
+    view: View, name: str, *, volumes: bool = False, ids: Callable[[], str] = object_id
+) -> tuple[list[Change], list[PlanStep]]:
+    """Return the changes and plan steps that remove a stack. `volumes` also removes its volumes from all nodes. Raises NotFound."""
+    services = [service for service in view.find(Service, "stack", name) if not service.pending_delete]
+    changes = [change for service in services for change in service_removal_changes(view, service)]
+    gone = [PlanStep(kind="service", name=service.spec.name, action="remove") for service in services]
+    for kind in (Secret, Config, Network):
+        for object in _stack_objects(view, kind, name):
+            changes.append(Put(replace(object, pending_delete=True)))
+            gone.append(PlanStep(kind=kind.__name__.lower(), name=object.spec.name, action="remove"))
+    stack = find_stack(view, name)
+    for volume in sorted(_removable_volumes(view, stack, services, name)) if volumes else ():
+        changes += _request_volume_removal(view, volume, name, ids)
+        gone.append(PlanStep(kind="volume", name=volume, action="remove"))
+    if volumes and any(COMPOSE_MODE_LABEL in service.spec.labels for service in services):
+        changes += _request_volume_removal(view, anonymous_volume_pattern(name), name, ids)
+    if not gone and stack is None:
+        raise NotFound(f"nothing found in stack: {name}", ("stack", name))
+    return [*changes, Delete(stack)] if stack else changes, gone
+
+
+def _request_volume_removal(view: View, volume: str, stack: str, ids: Callable[[], str]) -> list[Change]:
+    """Return the change that requests a volume's removal from all nodes."""
+    known = view.find(Volume, "name", volume.lower())
+    return [] if known else [Put(Volume(id=ids(), spec=VolumeSpec(name=volume, labels={STACK_LABEL: stack})))]
+
+
+def _removable_volumes(view: View, stack: Stack | None, services: Iterable[Service], name: str) -> set[str]:
+    """Return the volumes that the current revision declares or that the services' mounts label as the stack's own.
+
+    A volume is kept if the current revision marks it as external, or if a service outside the stack references it.
+    """
+    owned, external = stack_volume_names((service.spec for service in services), name), set[str]()
+    declared = stack.current_revision.project.get("volumes", {}) if stack else {}
+    names = StackContext(name, {"volumes": declared})
+    for key, entry in declared.items():
+        (external if is_external(entry, "") else owned).update(
+            volumes_matching_source(view, names.resolve_name("volumes", key, ""))
+        )
+    return {
+        volume
+        for source in owned - {""}
+        for volume in volumes_matching_source(view, source) - external
+        if all(service.spec.labels.get(STACK_LABEL) == name for service in find_referencing_services(view, volume))
+    }
+
+
+def _stack_objects(view: View, kind: type[Any], stack: str) -> list[Any]:
+    found = view.all(kind)
+    return [o for o in found if o.spec.labels.get(STACK_LABEL) == stack and not o.pending_delete]

@@ -1,0 +1,31 @@
+"""Translates a deployment's compose project to service specs."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from common.api.parse import parse_object
+from common.compose.project import TranslatedProject, translate_project
+from common.model import Deployment, ServiceSpec
+
+
+class PreparedDeployment(NamedTuple):
+    """A deployment and its translated project. Translation is most of the work and needs no view, so it can run in a thread.
+
+    `spared` lists services of the stack that are retained although the project does not include them.
+    """
+
+    name: str
+    deployment: Deployment
+    found: TranslatedProject
+    services: dict[str, ServiceSpec]
+    spared: Collection[str] = ()
+
+
+def prepare_deployment(name: str, deployment: Deployment) -> PreparedDeployment:
+    """Translate a deployment. Raises InvalidArgument if a service spec cannot be parsed."""
+    found = translate_project(name, deployment.project)
+    return PreparedDeployment(
+        name, deployment, found, {key: parse_object(s, ServiceSpec) for key, s in found.services.items()}
+    )

@@ -1,0 +1,44 @@
+"""Warns at deploy time about data that cannot move to another node with its service."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.model import Node, ServiceSpec
+from manager.scheduling.scheduler.filters import node_allows
+from manager.store.base import View
+
+
+def placement_warnings(view: View, services: Mapping[str, ServiceSpec]) -> Iterator[str]:
+    """Yield one warning for pinned services and one for movable services with anonymous volumes. Single-node clusters get neither."""
+    nodes = [*view.all(Node)]
+    if len(nodes) < 2:
+        return
+    if held := {key: why for key, spec in services.items() if (why := _pin_reason(spec))}:
+        reasons = [*dict.fromkeys(held.values())]
+        more = f", and {len(reasons) - 1} more" if len(reasons) > 1 else ""
+        yield f"{_format_service_names(held)} run{'s' if len(held) == 1 else ''} on one node only: {reasons[0]}{more}"
+    if found := [key for key, spec in services.items() if _keeps_anonymous_volumes(spec) and _can_move(spec, nodes)]:
+        yield f"{_format_service_names(found)}: anonymous volumes stay on their node. A task that comes to another node begins with new ones"
+
+
+def _format_service_names(services: Collection[str]) -> str:
+    return f"service{'s' if len(services) > 1 else ''} {', '.join(services)}"
+
+
+def _pin_reason(spec: ServiceSpec) -> str:
+    """Return why the service is pinned to one node, or ""."""
+    placement = spec.task_template.placement
+    return placement.pinned.reason if placement and placement.pinned else ""
+
+
+def _keeps_anonymous_volumes(spec: ServiceSpec) -> bool:
+    container = spec.task_template.container_spec
+    return COMPOSE_MODE_LABEL in spec.labels and any(
+        mount.anonymous for mount in (container.mounts if container else ())
+    )
+
+
+def _can_move(spec: ServiceSpec, nodes: Iterable[Node]) -> bool:
+    return spec.mode.global_ is None and sum(node_allows(node, spec.task_template) for node in nodes) > 1

@@ -1,0 +1,67 @@
+"""Converts backup targets between their stored form and the forms that nodes and users receive."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+from msgspec.structs import replace
+
+from common.errors import InvalidArgument
+from common.ids import object_id
+from common.masking import mask_credentials
+from common.model import BackupTarget, BackupTargetSpec, Node, Target, VolumeHome
+from common.model.target import NODES_PREFIX
+from common.net.tunnel_api import NodeLocation
+from manager.state.lookup import node_name, require_object
+from manager.state.vault import Vault
+from manager.store.base import View
+
+
+def resolve_target_nodes(view: View, target: Target) -> Target:
+    """Replace the node names in the target's repository with node IDs. Raises NotFound or InvalidArgument."""
+    if not target.repository.startswith(NODES_PREFIX):
+        return target
+    names = [name.strip() for name in target.repository.removeprefix(NODES_PREFIX).split(",")]
+    if not all(names):
+        raise InvalidArgument(f"{target.repository!r} names no nodes: write {NODES_PREFIX}node2,node3")
+    return replace(
+        target, repository=NODES_PREFIX + ",".join(dict.fromkeys(require_object(view, Node, name).id for name in names))
+    )
+
+
+def seal_backup_target(vault: Vault, target: Target) -> BackupTarget:
+    id = object_id()
+    spec = BackupTargetSpec(
+        name=target.name, repository=mask_credentials(target.repository), variables=sorted(target.environment)
+    )
+    return BackupTarget(id=id, spec=spec, sealed=vault.seal(id, msgspec.msgpack.encode(target)))
+
+
+def unseal_backup_target(view: View, unseal: Callable[[str, bytes], bytes], target: BackupTarget) -> Target:
+    """Decrypt a target and add the addresses of its nodes. Raises Unavailable."""
+    found = msgspec.msgpack.decode(unseal(target.id, target.sealed), type=Target)
+    return replace(found, places=repository_nodes(view, target.spec))
+
+
+def repository_nodes(view: View, spec: BackupTargetSpec) -> list[NodeLocation]:
+    """Return the nodes that store the repository, skipping those that have left the cluster."""
+    ids = spec.repository.removeprefix(NODES_PREFIX).split(",") if spec.repository.startswith(NODES_PREFIX) else ()
+    nodes = filter(None, (view.get(Node, id) for id in ids))
+    return [NodeLocation(node_id=node.id, host=node_name(node), address=node.description.peers) for node in nodes]
+
+
+def with_node_names(view: View, spec: BackupTargetSpec) -> BackupTargetSpec:
+    """Replace the node IDs in the spec's repository with node names."""
+    places = repository_nodes(view, spec)
+    return replace(spec, repository=NODES_PREFIX + ",".join(place.host for place in places)) if places else spec
+
+
+def find_backup_target(view: View, name: str) -> BackupTarget | None:
+    return next((one for one in view.find(BackupTarget, "name", name.lower()) if one.spec.name == name), None)
+
+
+def volumes_using_target(view: View, name: str) -> list[VolumeHome]:
+    """Return the volumes whose backup plan uses the target `name`."""
+    homes = (home for home in view.all(VolumeHome) if home.spec.backup and home.spec.backup.to == name)
+    return sorted(homes, key=lambda home: home.spec.name)

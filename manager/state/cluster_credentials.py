@@ -1,0 +1,65 @@
+"""Reads and encrypts the cluster-wide registry credentials, and determines which of them a service uses."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+
+import msgspec
+
+from common.errors import InvalidArgument
+from common.model import RegistryAccount, Service, ServiceSpec
+from common.text.image_reference import parse_reference
+from manager.state.vault import Vault
+from manager.store.base import View
+
+Unseal = Callable[[str, bytes], bytes]
+
+
+class RegistryLogin(msgspec.Struct, frozen=True, kw_only=True):
+    """Holds decrypted credentials: the X-Registry-Auth `header` and the credential helper's `environment`."""
+
+    header: str = ""
+    environment: dict[str, str] = {}
+
+
+def seal_registry_login(vault: Vault, id: str, login: RegistryLogin) -> bytes:
+    return vault.seal(id, msgspec.msgpack.encode(login))
+
+
+def unseal_registry_login(unseal: Unseal, account: RegistryAccount) -> RegistryLogin:
+    """Decrypt the credentials. Raises Unavailable."""
+    return msgspec.msgpack.decode(unseal(account.id, account.sealed), type=RegistryLogin)
+
+
+def auth_headers_by_registry(unseal: Unseal, accounts: Sequence[RegistryAccount]) -> dict[str, str]:
+    """Return the X-Registry-Auth header for each registry. Raises Unavailable."""
+    return {account.spec.name: unseal_registry_login(unseal, account).header for account in accounts}
+
+
+def find_registry_credentials(view: View, registry: str) -> RegistryAccount | None:
+    return next(iter(view.find(RegistryAccount, "name", registry)), None)
+
+
+def credentials_for_service(view: View, service: Service) -> list[RegistryAccount]:
+    """Return the credentials that the service may use for the images in its current and previous specs."""
+    if not view.count(RegistryAccount):
+        return []
+    specs = (service.spec, service.previous_spec)
+    names = dict.fromkeys(name for spec in specs if spec for name in image_registries(spec))
+    found = (find_registry_credentials(view, name) for name in names)
+    return [account for account in found if account and (account.spec.shared or not service.spec.confined)]
+
+
+def describe_credentials(account: RegistryAccount) -> str:
+    """Describe the credentials to any user that can see the service. The error details are omitted, because they are for admins only."""
+    fails = " (it fails: `shoal registry accounts` says why)" if account.trouble else ""
+    return f"the cluster's for {account.spec.name}{fails}"
+
+
+def image_registries(spec: ServiceSpec) -> Iterator[str]:
+    """Yield the registry of the container's image, then those of its image mounts."""
+    if container := spec.task_template.container_spec:
+        for image in (container.image, *(mount.source for mount in container.mounts if mount.type == "image")):
+            with suppress(InvalidArgument):
+                yield parse_reference(image).domain

@@ -1,0 +1,86 @@
+"""Stores the registry credentials of services and stacks.
+
+They are encrypted, and a service's are sent only to nodes that run its tasks.
+
+Credentials name their registry in `serveraddress`. If a less privileged user later changes the image to one from another
+registry, that registry does not receive them.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from common.api.parse import encode_header, parse_header
+from common.errors import InvalidArgument
+from common.model import ContainerSpec, Service, ServiceSpec, Stack
+from common.text.image_reference import parse_reference
+from manager.state.vault import Vault
+
+MAX_AUTH_HEADER_BYTES = 1 << 16
+_SECRET_FIELDS = ("password", "auth", "identitytoken", "registrytoken")
+
+
+def normalize_auth_header(header: str, spec: ServiceSpec) -> str:
+    """Return an X-Registry-Auth header with its registry filled in, or "" if it contains no secret. Raises InvalidArgument.
+
+    Clients without credentials send a header with empty fields.
+    """
+    if len(header) > MAX_AUTH_HEADER_BYTES:
+        raise InvalidArgument(f"an account for a registry is longer than {MAX_AUTH_HEADER_BYTES} bytes")
+    account = parse_header(header, dict[str, Any]) if header else {}
+    return _with_server_address(header, account, spec) if any(account.get(name) for name in _SECRET_FIELDS) else ""
+
+
+def _with_server_address(header: str, account: dict[str, Any], spec: ServiceSpec) -> str:
+    """Add the registry of the service's image if the client omitted `serveraddress`."""
+    if any(value for name, value in account.items() if name.lower() == "serveraddress"):
+        return header
+    image = (spec.task_template.container_spec or ContainerSpec()).image
+    whole = {**account, "serveraddress": parse_reference(image).domain}
+    return encode_header(whole)
+
+
+def seal_service_credentials(vault: Vault, service_id: str, header: str) -> bytes:
+    """Encrypt a client's X-Registry-Auth header for storage. An empty header yields b""."""
+    return vault.seal(credentials_seal_id(service_id), header.encode()) if header else b""
+
+
+def credentials_after_update(
+    vault: Vault, service: Service, header: str = "", *, back: bool = False
+) -> tuple[bytes, bytes]:
+    """Return the encrypted credentials for the new spec and for the rollback spec of an updated service. Raises Unavailable.
+
+    The new spec uses `header` if given, the previous credentials on a rollback (`back`), and the current ones otherwise.
+    """
+    now, known = _load_credentials(vault, service.id, service.account, service.spec)
+    previous, _ = _load_credentials(vault, service.id, service.previous_account, service.previous_spec)
+    before = previous if service.trial and not back else now  # a canary spec is never a rollback target
+    if header:
+        return now if header == known else seal_service_credentials(vault, service.id, header), before
+    return previous if back else now, before
+
+
+def _load_credentials(vault: Vault, id: str, account: bytes, spec: ServiceSpec | None) -> tuple[bytes, str]:
+    """Return stored credentials in encrypted and plaintext form, adding the registry name that older releases omitted."""
+    if not account or spec is None:
+        return account, ""
+    header = vault.unseal(credentials_seal_id(id), account).decode()
+    named = normalize_auth_header(header, spec)
+    return account if named == header else seal_service_credentials(vault, id, named), named
+
+
+def seal_stack_credentials(vault: Vault, stack_id: str, header: str) -> bytes:
+    """Encrypt the X-Registry-Config header, which covers several registries, for a GitOps stack."""
+    if len(header) > MAX_AUTH_HEADER_BYTES:
+        raise InvalidArgument(f"the accounts for registries are longer than {MAX_AUTH_HEADER_BYTES} bytes")
+    return vault.seal(credentials_seal_id(stack_id), header.encode()) if parse_header(header, dict[str, Any]) else b""
+
+
+def unseal_stack_credentials(vault: Vault, stack: Stack) -> str:
+    """Decrypt the stack's X-Registry-Config header. Raises Unavailable."""
+    return vault.unseal(credentials_seal_id(stack.id), stack.accounts).decode() if stack.accounts else ""
+
+
+def credentials_seal_id(id: str) -> str:
+    """Return the associated data that binds encrypted credentials to a service or stack."""
+    return f"{id}/account"

@@ -1,0 +1,176 @@
+"""Restricts the state that a user can see. The deploy role sees only its own stacks and shared objects; other roles see everything."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+from functools import cached_property
+
+from common.auth.caller import DEPLOY, Caller
+from common.compose.names import STACK_LABEL
+from common.model import (
+    Cluster,
+    Config,
+    Network,
+    Node,
+    RegistryBlob,
+    RegistryContent,
+    RegistryManifest,
+    RegistryTag,
+    Secret,
+    Service,
+    Stack,
+    Task,
+    User,
+    Volume,
+)
+from manager.state.bootstrap import is_predefined_network
+from manager.store.base import Event, StoredObject, T, View
+
+SHARED_LABEL = "shoal.shared"  # set by an admin to share a network, secret or config with all stacks
+
+
+class StackOwnership:
+    """Determines which stack owns an object, or "" if none does. `known` adds the names of stacks that may have no objects yet."""
+
+    def __init__(self, view: View, known: Collection[str] = ()) -> None:
+        self._view = view
+        self._extra_stacks = known
+        self._repositories: dict[str, str] = {}
+
+    @cached_property
+    def stacks(self) -> Collection[str]:
+        """Return the names of all known stacks, including those of which only volumes remain."""
+        view = self._view
+        deployed = (stack.spec.name for stack in view.all(Stack))
+        return {
+            *self._extra_stacks,
+            *view.sizes(Service, "stack"),
+            *deployed,
+            *(name for node in view.all(Node) for name in node.description.volume_stacks),
+            *(name for user in view.all(User) for name in user.spec.stacks),
+        }
+
+    def owner_of(self, object: StoredObject) -> str:
+        match object:
+            case Service() | Secret() | Config() | Network() | Volume():
+                return object.spec.labels.get(STACK_LABEL, "")
+            case Stack():
+                return object.spec.name
+            case Task():
+                service = self._view.get(Service, object.service_id)
+                return self.owner_of(service) if service else ""
+            case RegistryTag() | RegistryManifest() | RegistryBlob():
+                return self.owner_of_repository(object.repository)
+        return ""
+
+    def owner_of_name(self, name: str) -> str:
+        """Return the owner of a name of the form STACK_NAME, which is all that identifies a volume on a node.
+
+        A template that could expand to another stack's name has no owner.
+        """
+        fixed, template, _ = name.partition("{{")
+        begins = [f"{stack}_" for stack in self.stacks]
+        if template and any(begin.startswith(fixed) and begin != fixed for begin in begins):
+            return ""
+        return max(filter(fixed.startswith, begins), key=len, default="")[:-1]
+
+    def owner_of_repository(self, repository: str) -> str:
+        """Return the owner of a repository named STACK, STACK/NAME, STACK_NAME or STACK-NAME, which `shoal up` uses for built images."""
+        if repository not in self._repositories:
+            first = repository.partition("/")[0]
+            found = (
+                s for s in self.stacks if first == s.lower() or first.startswith((f"{s.lower()}-", f"{s.lower()}_"))
+            )
+            self._repositories[repository] = max(found, key=len, default="")
+        return self._repositories[repository]
+
+
+def is_shared(object: Network | Secret | Config) -> bool:
+    return SHARED_LABEL in object.spec.labels
+
+
+def caller_owns_name(view: View, asker: Caller, name: str) -> bool:
+    """Return whether an object with this name belongs, or would belong, to the caller."""
+    return asker.role != DEPLOY or StackOwnership(view, asker.stacks).owner_of_name(name) in asker.stacks
+
+
+def view_for_caller(view: View, asker: Caller, given: Collection[str] = ()) -> View:
+    """Return the view that the caller may see. `given` adds the IDs of objects that one of the caller's objects already references."""
+    return ScopedView(view, asker.stacks, given) if asker.role == DEPLOY and not isinstance(view, ScopedView) else view
+
+
+def event_for_caller(view: View, asker: Caller, event: Event) -> Event:
+    """Return the event with only the changes that the caller may see. The deletion of an orphaned task is visible to every user."""
+    if asker.role != DEPLOY:
+        return event
+    confined = ScopedView(view, asker.stacks)
+    return Event(
+        event.revision,
+        tuple(
+            c for c in event.changes if confined.is_visible(c.object) or _is_orphan_deletion(view, c.after, c.object)
+        ),
+    )
+
+
+def _is_orphan_deletion(view: View, after: StoredObject | None, object: StoredObject) -> bool:
+    return after is None and isinstance(object, Task) and view.get(Service, object.service_id) is None
+
+
+class ScopedView:
+    """Filters a `View` down to what the users of the given stacks may see."""
+
+    def __init__(self, view: View, stacks: Collection[str], given: Collection[str] = ()) -> None:
+        self._view = view
+        self._stacks = stacks
+        self._extra_ids = given
+        self._owners = StackOwnership(view)
+
+    def is_visible(self, object: StoredObject) -> bool:
+        if object.id in self._extra_ids:
+            return True
+        match object:
+            case Cluster() | Node() | RegistryContent():
+                return True
+            case Network() if object.spec.ingress or is_predefined_network(object):
+                return True
+            case Network() | Secret() | Config() if is_shared(object):
+                return True
+            case Service() | Task() | Secret() | Config() | Network() | Volume() | Stack():
+                return self._owners.owner_of(object) in self._stacks
+            case RegistryTag() | RegistryManifest() | RegistryBlob():
+                return self._owners.owner_of(object) in ("", *self._stacks)  # unowned images are visible to all
+        return False
+
+    @property
+    def revision(self) -> int:
+        return self._view.revision
+
+    @property
+    def now(self) -> datetime:
+        return self._view.now
+
+    def get(self, kind: type[T], id: str) -> T | None:
+        found = self._view.get(kind, id)
+        return found if found is not None and self.is_visible(found) else None
+
+    def all(self, kind: type[T]) -> Iterable[T]:
+        return [object for object in self._view.all(kind) if self.is_visible(object)]
+
+    def find(self, kind: type[T], index: str, key: str) -> Sequence[T]:
+        return [object for object in self._view.find(kind, index, key) if self.is_visible(object)]
+
+    def latest(self, kind: type[T], index: str, key: str) -> Iterator[T]:
+        return filter(self.is_visible, self._view.latest(kind, index, key))
+
+    def sizes(self, kind: type[T], index: str) -> Mapping[str, int]:
+        keys = self._stacks if index == "stack" else self._view.sizes(kind, index)
+        return {key: size for key in keys if (size := self.size(kind, index, key))}
+
+    def size(self, kind: type[T], index: str, key: str) -> int:
+        if index == "phase":  # the key covers one service, whose tasks are all visible or all hidden
+            return self._view.size(kind, index, key) if any(self.latest(kind, index, key)) else 0
+        return len(self.find(kind, index, key))
+
+    def count(self, kind: type[T]) -> int:
+        return sum(map(self.is_visible, self._view.all(kind)))

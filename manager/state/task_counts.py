@@ -1,0 +1,106 @@
+"""Counts a service's tasks from an index. Only permanently terminated tasks are examined individually."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+import msgspec
+
+from common.model import Node, Service, Task
+from manager.state.canary import awaits_approval
+from manager.state.runs import awaits_first_run
+from manager.state.slots import (
+    current_iteration,
+    is_job,
+    may_restart,
+    restart_policy,
+    stable_version,
+    total_completions,
+)
+from manager.state.specs import is_version_outdated
+from manager.store.base import View
+from manager.store.indices import phase_keys, slot_key
+
+
+class TaskCounts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """Counts a service's tasks by phase.
+
+    * `wanted`: should run or, for a job, complete. For a global service, the number that its loop created.
+    * `coming`: not started yet.
+    * `starting`: started, but the health is not known yet.
+    * `running`: running at any version. `healthy` counts those whose health check is not failing.
+    * `done`: completed successfully and will not restart.
+    * `ready`: healthy at the desired version, or done.
+    """
+
+    wanted: int
+    coming: int
+    starting: int
+    running: int
+    healthy: int
+    done: int
+    ready: int
+
+
+def count_service_tasks(view: View, service: Service) -> TaskCounts:
+    """Count the service's tasks, excluding those on nodes that are down, which only global services retain."""
+    total, job, (present, *past) = total_completions(service.spec.mode), is_job(service), _generations(service)
+    total = 0 if service.stopped or awaits_first_run(service) else total
+    down = view.find(Node, "state", "down") if total is None else ()
+    slots = (task for node in down for task in view.find(Task, "slot", f"{service.id}.{node.id}"))
+    lost = Counter(key for task in slots if not task.status.state.terminal for key in phase_keys(task))
+
+    def count(phase: str, *turns: int) -> int:
+        keys = [f"{service.id}.{turn}.{phase}" for turn in turns]
+        return sum(view.size(Task, "phase", key) - lost[key] for key in keys)
+
+    coming, starting, healthy, unhealthy = (
+        count(phase, present, *past) for phase in ("coming", "starting", "running", "unhealthy")
+    )
+    done = count("complete", present) if job else len([*final_tasks(view, service, "complete")])
+    if total is None:
+        lasting = sum(_is_newest_in_slot(view, task) for task in final_tasks(view, service, "failed"))
+        total = coming + starting + healthy + unhealthy + done + lasting
+
+    def is_acceptable(version: int) -> bool:
+        return not is_version_outdated(service, version) or (
+            awaits_approval(service) and version == stable_version(service).index
+        )
+
+    ready = 0 if job else count("running", present, *(version for version in past if is_acceptable(version)))
+    return TaskCounts(
+        wanted=total,
+        coming=coming,
+        starting=starting,
+        running=healthy + unhealthy,
+        healthy=healthy,
+        done=done,
+        ready=ready + done,
+    )
+
+
+def tasks_in_phase(view: View, service: Service, phase: str) -> Iterator[Task]:
+    """Iterate over the tasks of the current version or job iteration in `phase`, most recent first."""
+    return view.latest(Task, "phase", f"{service.id}.{_generations(service)[0]}.{phase}")
+
+
+def final_tasks(view: View, service: Service, phase: str) -> Iterator[Task]:
+    """Iterate over the tasks in phase "complete" or "failed" that will not be replaced.
+
+    A restored version keeps its index, so the slot's history can hold tasks from an earlier deployment of that version.
+    """
+    policy = restart_policy(service)
+    limited = policy.max_attempts or policy.condition in ("none", "on-failure") or is_job(service)
+    final = (task for task in tasks_in_phase(view, service, phase) if limited and not may_restart(service, task))
+    return final if is_job(service) else (task for task in final if _is_newest_in_slot(view, task))
+
+
+def _is_newest_in_slot(view: View, task: Task) -> bool:
+    """Return whether the task is the newest in its slot."""
+    return all(other.created_at <= task.created_at for other in view.find(Task, "slot", slot_key(task)))
+
+
+def _generations(service: Service) -> list[int]:
+    """Return the spec versions that tasks may have, current first. For a job, return only the current iteration."""
+    return [current_iteration(service)] if is_job(service) else [service.spec_version.index, *service.past_templates]

@@ -1,0 +1,47 @@
+"""Copies the cluster setting that enables routes from Traefik labels into each service's spec.
+
+Code that reads a spec therefore does not need the setting. Changing the setting updates the services, so that their tasks join
+the ingress network.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from common.model import Cluster, Service, ServiceSpec
+from common.web.service_routes import is_traefik_label, traefik_routes
+from manager.state.slots import is_job
+from manager.state.specs import apply_service_spec
+from manager.store.base import Put, View
+
+
+def apply_traefik_setting(view: View, spec: ServiceSpec) -> ServiceSpec:
+    """Return `spec` with its `traefik` flag derived from the current setting."""
+    return _with_traefik_flag(spec, count=any(cluster.web.traefik for cluster in view.all(Cluster)))
+
+
+def traefik_setting_updates(view: View, *, count: bool) -> Iterator[Put]:
+    """Yield the service updates that result from changing the setting to `count`."""
+    for service in view.all(Service):
+        spec, previous = _with_traefik_flag(service.spec, count=count), service.previous_spec
+        previous = previous and _with_traefik_flag(previous, count=count)
+        if (spec, previous) != (service.spec, service.previous_spec):
+            changed = replace(service, spec=spec) if is_job(service) else apply_service_spec(service, spec)
+            yield Put(replace(changed, previous_spec=previous, stopped=service.stopped))
+
+
+def traefik_label_warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
+    """Yield warnings about Traefik labels that are enabled but not understood."""
+    if apply_traefik_setting(view, spec).traefik:
+        found = traefik_routes(spec)
+        yield from found.notes
+        if found.notes and not found.addresses:
+            yield "so it has no web address by its labels"
+
+
+def _with_traefik_flag(spec: ServiceSpec, *, count: bool) -> ServiceSpec:
+    container = spec.task_template.container_spec
+    labels = (*spec.labels, *(container.labels if container else ()))
+    return replace(spec, traefik=count and any(map(is_traefik_label, labels)))

@@ -1,0 +1,88 @@
+"""Manages users' tokens and certificates: expiry, revocation of derived sessions, and last-use tracking."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from datetime import datetime, timedelta
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from common.model import Credential, Token, User
+from common.model.user import CERTIFICATE, DASHBOARD, TOKEN
+from common.protocol import users_api
+
+SESSION_LIFETIME = timedelta(hours=8)  # idle lifetime of a dashboard token or `shoal login` certificate
+USE_RECORD_INTERVAL = timedelta(seconds=users_api.USE_REPORT_INTERVAL)
+MAX_TOKENS = 100  # per user, excluding those from `shoal user create` and `renew`
+C = TypeVar("C", bound=Credential)
+
+
+def iter_credentials(user: User) -> Iterator[tuple[str, Credential]]:
+    """Yield each of the user's credentials with its kind."""
+    if user.token:
+        yield TOKEN, user.token
+    if user.certificate:
+        yield CERTIFICATE, user.certificate
+    yield from ((token.kind, token) for token in user.tokens)
+
+
+def find_credential(user: User, digest: bytes) -> Credential | None:
+    return next((known for _, known in iter_credentials(user) if known.digest == digest), None)
+
+
+def revoke_credential(user: User, digest: bytes, now: datetime) -> User:
+    """Return the user without the credential `digest` and the sessions derived from it."""
+    token, certificate = (
+        None if one is None or one.digest == digest else one for one in (user.token, user.certificate)
+    )
+    tokens = [one for one in user.tokens if one.digest != digest]
+    return prune_sessions(replace(user, token=token, certificate=certificate, tokens=tokens), now)
+
+
+def prune_sessions(user: User, now: datetime) -> User:
+    """Return the user without the sessions that have expired or whose source credential is no longer valid."""
+    good = {known.digest for _, known in iter_credentials(user) if known.until > now}
+    return replace(
+        user,
+        tokens=[
+            one
+            for one in user.tokens
+            if one.kind == TOKEN or (one.digest in good and (not one.source or one.source in good))
+        ],
+    )
+
+
+def new_dashboard_token(source: Credential, digest: bytes, now: datetime) -> Token:
+    """Create the token of a dashboard session that signed in with `source`."""
+    name = source.name if isinstance(source, Token) else ""
+    until = min(now + SESSION_LIFETIME, source.until)
+    return Token(digest=digest, until=until, used=now, name=name, kind=DASHBOARD, created_at=now, source=source.digest)
+
+
+def with_session(user: User, made: Token, now: datetime) -> User:
+    """Return the user with a new session. At the limit, the least recently used session is evicted."""
+    user = prune_sessions(user, now)
+    others = user.tokens
+    if len(others) >= MAX_TOKENS and (sessions := [one for one in others if one.kind != TOKEN]):
+        oldest = min(sessions, key=lambda session: session.used)
+        others = [one for one in others if one is not oldest]
+    return replace(user, tokens=[*others, made])
+
+
+def record_credential_use(user: User, digests: Collection[bytes], now: datetime) -> User:
+    """Update the last-use time of the given credentials. Return `user` itself if they were all recorded recently."""
+
+    def mark_used(known: C) -> C:
+        if known.digest not in digests or now - known.used < USE_RECORD_INTERVAL / 2:
+            return known
+        until = known.until
+        if isinstance(known, Token) and known.kind == DASHBOARD and (source := find_credential(user, known.source)):
+            until = max(until, min(now + SESSION_LIFETIME, source.until))
+        return replace(known, used=now, until=until)
+
+    token, certificate = (one and mark_used(one) for one in (user.token, user.certificate))
+    tokens = [mark_used(one) for one in user.tokens]
+    if (token, certificate, tokens) == (user.token, user.certificate, user.tokens):
+        return user
+    return replace(user, token=token, certificate=certificate, tokens=tokens)

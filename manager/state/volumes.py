@@ -1,0 +1,316 @@
+"""Tracks which node holds the data of each volume.
+
+A task with pinned volumes, such as one started by `shoal up`, runs on their primary node and waits for that node. Other tasks can
+run anywhere. A placement (`VolumeHome`) is recorded when the first task that mounts the volume is assigned. Until then, the
+volume is assumed to be on the nodes that report it. manager/loops/volume_failover.py handles failover and moves.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from functools import lru_cache
+
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.ids import object_id
+from common.model import Cluster, Node, Service, Task, TaskSpec, TaskState, VolumeHome, VolumeHomeSpec, VolumeState
+from common.model.base import EPOCH
+from common.model.shared import Mount
+from common.specs.volume_labels import SLOT_TEMPLATE, parse_placement_spec, placement_labels
+from common.specs.volume_placement import has_volume_affinity, is_placeable, single_writer_mounts
+from manager.state.lookup import node_name
+from manager.state.slots import should_run
+from manager.state.specs import task_spec
+from manager.store.base import View
+from manager.store.indices import TEMPLATE_KEY, base_slot_key
+
+NO_ELIGIBLE_NODE = frozenset(("",))  # matches no node: the volume is unavailable
+
+
+def pinned_volume_names(view: View, service: Service, task: Task, spec: TaskSpec) -> list[str]:
+    """Return the names of the task's volumes that pin it to a primary node."""
+    mounts = spec.container_spec.mounts if spec.container_spec else ()
+    return _resolve_names(task, (mount for mount in mounts if _is_pinned(view, service, mount)))
+
+
+def single_writer_volume(view: View, service: Service) -> str:
+    """Return a pinned volume that the tasks write to, or "". If there is one, old and new tasks must not overlap."""
+    container = service.spec.task_template.container_spec
+    found = single_writer_mounts(service.spec.mode, container.mounts if container else ())
+    return next((mount.source for mount in found if _is_pinned(view, service, mount)), "")
+
+
+def local_volume_names(task: Task, spec: TaskSpec) -> list[str]:
+    """Return the names of the task's volumes whose data exists on only one node."""
+    return _resolve_names(task, filter(is_placeable, spec.container_spec.mounts if spec.container_spec else ()))
+
+
+def _resolve_names(task: Task, mounts: Iterable[Mount]) -> list[str]:
+    names = (SLOT_TEMPLATE.sub(str(task.slot), mount.source) for mount in mounts)
+    return [*dict.fromkeys(name for name in names if "{{" not in name)]  # other templates vary by node or task
+
+
+def task_mounts_volume(view: View, task: Task, name: str) -> bool:
+    """Return whether the task mounts the node-local volume `name`."""
+    spec = task_spec(view, task)
+    return spec is not None and name in _resolve_names(task, filter(is_placeable, _matching_mounts(spec, name)))
+
+
+def _matching_mounts(spec: TaskSpec, name: str) -> list[Mount]:
+    """Return the mounts through which a task in some slot uses the volume."""
+    mounts = spec.container_spec.mounts if spec.container_spec else ()
+    return [
+        mount
+        for mount in mounts
+        if mount.source == name or ("{{" in mount.source and _source_matches(mount.source, name))
+    ]
+
+
+def mounted_volume_names(view: View, service: Service) -> set[str]:
+    """Return the names of the service's volumes that the spec and the slots determine. Empty if the service is being deleted."""
+    container = service.spec.task_template.container_spec
+    mounts = container.mounts if container and not service.pending_delete else ()
+    sources = [mount.source for mount in mounts if mount.type == "volume"]
+    slots = (
+        {str(task.slot) for task in view.find(Task, "service", service.id)} if any("{{" in s for s in sources) else {""}
+    )
+    return {name for source in sources for slot in slots if "{{" not in (name := SLOT_TEMPLATE.sub(slot, source))} - {
+        ""
+    }
+
+
+def has_per_slot_volumes(spec: TaskSpec) -> bool:
+    """Return whether each slot has separate volumes."""
+    return any(
+        SLOT_TEMPLATE.search(mount.source) for mount in (spec.container_spec.mounts if spec.container_spec else ())
+    )
+
+
+def _is_pinned(view: View, service: Service, mount: Mount) -> bool:
+    """Return whether the mount pins tasks to a node. Plain Swarm services opt in through volume labels or the cluster setting."""
+    if not has_volume_affinity(service.spec.mode, mount):
+        return False
+    wanted = mount.volume_options and placement_labels(mount.volume_options.labels)
+    return (
+        COMPOSE_MODE_LABEL in service.spec.labels or bool(wanted) or any(cluster.homes for cluster in view.all(Cluster))
+    )
+
+
+def pinned_volume_users(view: View, name: str) -> Iterator[tuple[Service, Mount]]:
+    """Yield each service that is pinned to the volume with its mount, ordered by service name."""
+    found = {service.id: service for key in (name, TEMPLATE_KEY) for service in view.find(Service, "volume", key)}
+    for service in sorted(found.values(), key=lambda service: service.spec.name):
+        for mount in _matching_mounts(service.spec.task_template, name):
+            if not service.pending_delete and _is_pinned(view, service, mount):
+                yield service, mount
+
+
+def colocated_volumes(view: View, home: VolumeHome) -> list[VolumeHome]:
+    """Return the placements that must share a node with `home` because tasks mount them together.
+
+    The list includes `home`, and is identical for every volume in it.
+    """
+    names, left, seen = {home.spec.name}, [home.spec.name], set[tuple[str, str]]()
+    while left:
+        name = left.pop()
+        for service, mount in pinned_volume_users(view, name):
+            found = pattern.fullmatch(name) if (pattern := _slot_name_pattern(mount.source)) else None
+            if (key := (service.id, found[1] if found else "")) not in seen:
+                seen.add(key)
+                new = _slot_volume_names(view, service, key[1]) - names
+                names |= new
+                left += new
+    return [one for name in sorted(names) if (one := home if name == home.spec.name else find_placement(view, name))]
+
+
+def _slot_volume_names(view: View, service: Service, slot: str) -> set[str]:
+    """Return the names of the pinned volumes that the service mounts in `slot`, or in all slots if that is empty."""
+    container = service.spec.task_template.container_spec
+    sources = [mount.source for mount in (container.mounts if container else ()) if _is_pinned(view, service, mount)]
+    is_all = not slot and any(map(SLOT_TEMPLATE.search, sources))
+    slots = (
+        {str(task.slot) for task in view.find(Task, "service", service.id) if should_run(task)} if is_all else {slot}
+    )
+    return {SLOT_TEMPLATE.sub(one, source) for source in sources for one in slots}
+
+
+def is_primary_available(view: View, home: VolumeHome) -> bool:
+    """Return whether the primary node is ready and has the volume."""
+    return is_node_ready(view, home.node_id) and _primary_has_volume(view, home)
+
+
+def _source_matches(source: str, name: str) -> bool:
+    """Return whether the mount source resolves to `name` in some slot."""
+    if "{{" not in source:
+        return source == name
+    pattern = _slot_name_pattern(source)
+    return pattern is not None and pattern.fullmatch(name) is not None
+
+
+def volumes_matching_source(view: View, source: str) -> set[str]:
+    """Return the volume names that a mount source resolves to. A slot template matches only volumes that are already known."""
+    if "{{" not in source:
+        return {source}
+    had = (name for node in view.all(Node) for name in node.description.volumes or ())
+    return {
+        name for name in (*had, *(home.spec.name for home in view.all(VolumeHome))) if _source_matches(source, name)
+    }
+
+
+@lru_cache(maxsize=4096)
+def _slot_name_pattern(source: str) -> re.Pattern[str] | None:
+    """Compile a regex for a per-slot volume name. Return None if the source has no slot placeholder or uses other placeholders."""
+    first, *others = (re.escape(part) for part in SLOT_TEMPLATE.split(source))
+    if not others or "{{" in SLOT_TEMPLATE.sub("", source):
+        return None
+    again = r"\1".join(others)
+    return re.compile(rf"{first}(\d+){again}")
+
+
+def desired_placement_spec(view: View, name: str) -> VolumeHomeSpec | None:
+    """Merge the placement specs of the services that mount the volume; the first wins a conflict. Return None if no service does."""
+    labels: dict[str, str] = {}
+    mounts = [mount for _, mount in pinned_volume_users(view, name)]
+    for mount in mounts:
+        labels = (placement_labels(mount.volume_options.labels) if mount.volume_options else {}) | labels
+    try:
+        return parse_placement_spec(name, labels) if mounts else None
+    except ValueError:  # the service predates these labels
+        return VolumeHomeSpec(name=name)
+
+
+def nodes_with_volume(view: View, name: str, service_id: str) -> frozenset[str]:
+    """Return the IDs of the nodes that have the volume's data, or an empty set if there is no data yet.
+
+    If several nodes have a volume of that name and no placement decides, the node on which the service last ran wins.
+    """
+    home = find_placement(view, name)
+    if home is not None and home.closed:
+        return NO_ELIGIBLE_NODE
+    if home is not None and home.released:
+        return frozenset()
+    if home is not None and (has_replica(view, home) or _primary_has_volume(view, home)):
+        return frozenset((home.node_id,))
+    found = frozenset(node.id for node in view.find(Node, "volume", name))
+    last = (task.node_id for task in view.latest(Task, "service", service_id) if task.node_id in found)
+    return frozenset((one,)) if len(found) > 1 and (one := next(last, "")) else found
+
+
+def slot_has_data(view: View, service: Service, task: Task) -> bool:
+    """Return whether any volume of the task's slot already exists."""
+    return any(
+        nodes_with_volume(view, name, service.id) for name in local_volume_names(task, service.spec.task_template)
+    )
+
+
+def has_replica(view: View, home: VolumeHome) -> bool:
+    """Return whether another node has a replica, in which case the volume must not be recreated empty."""
+    return any(state.taken != EPOCH and view.get(Node, id) for id, state in home.states.items() if id != home.node_id)
+
+
+def _primary_has_volume(view: View, home: VolumeHome) -> bool:
+    node, name = view.get(Node, home.node_id), home.spec.name
+    told = home.states.get(home.node_id)  # a replica awaiting promotion is not reported as a volume yet
+    return node is not None and (
+        bool(told and told.number) or _may_have_volume(node, name) or _has_task_using_volume(view, node, name)
+    )
+
+
+def explain_volume_pinning(view: View, name: str, ids: Iterable[str]) -> str:
+    """Explain why a task cannot run elsewhere, as in "volume data is on node db1, which is down"."""
+    home = find_placement(view, name)
+    if home is not None and home.closed:
+        return f"volume {name} moves to {describe_nodes(view, (home.moving,))}"
+    if home is not None and has_replica(view, home) and view.get(Node, home.node_id) is None:
+        return f"volume {name} was on a node that was removed, and a copy takes its place soon"
+    return f"volume {name} is on {describe_nodes(view, ids)}{_describe_failover(view, home) if home else ''}"
+
+
+def _describe_failover(view: View, home: VolumeHome) -> str:
+    """Describe the failover that follows if the primary stays unreachable, or return ""."""
+    what = "a copy" if has_replica(view, home) else "an empty one" if home.spec.anew else ""
+    return (
+        f", and {what} takes its place after {home.spec.after // 10**9}s"
+        if what and not is_node_ready(view, home.node_id)
+        else ""
+    )
+
+
+def is_node_ready(view: View, id: str) -> bool:
+    node = view.get(Node, id)
+    return node is not None and node.status.state == "ready"
+
+
+def previous_volume_location(view: View, task: Task, spec: TaskSpec) -> tuple[str, str]:
+    """Return a volume name and the node ID of the slot's previous task, if the volume still exists there unused. Otherwise both are ""."""
+    before = [
+        other
+        for other in view.find(Task, "slot", base_slot_key(task))
+        if other.node_id and other.created_at < task.created_at
+    ]
+    node = view.get(Node, max(before, key=lambda other: other.created_at).node_id) if before else None
+    there = (node.description.volumes or ()) if node and not any(map(should_run, before)) else ()
+    return next(((name, node.id) for name in local_volume_names(task, spec) if node and name in there), ("", ""))
+
+
+def find_stranded_volumes(view: View, service: Service) -> Iterator[tuple[Task, str, Node]]:
+    """Yield (task, volume name, node) for each running task that left a volume on the node where its slot ran before."""
+    container = service.spec.task_template.container_spec
+    if not any(is_placeable(mount) for mount in (container.mounts if container else ())):
+        return
+    for task in view.find(Task, "service", service.id):
+        spec = task_spec(view, task)
+        if spec and task.slot and should_run(task) and task.status.state is TaskState.RUNNING:
+            name, node_id = previous_volume_location(view, task, spec)
+            node = view.get(Node, node_id) if node_id != task.node_id else None
+            if node is not None and name not in pinned_volume_names(view, service, task, spec):
+                yield task, name, node
+
+
+def describe_nodes(view: View, ids: Iterable[str]) -> str:
+    """Describe nodes and their state, as in "node db1, which is down"."""
+    nodes = sorted(filter(None, (view.get(Node, id) for id in ids)), key=node_name)
+    states = {node.status.state: None for node in nodes if node.status.state != "ready"}
+    which = f", which {'is' if len(nodes) == 1 else 'are'} {' or '.join(states)}" if states else ""
+    return f"node{'s' if len(nodes) > 1 else ''} {', '.join(map(node_name, nodes))}{which}"
+
+
+def find_placement(view: View, name: str) -> VolumeHome | None:
+    return next(iter(view.find(VolumeHome, "name", name)), None)
+
+
+def assign_primary(view: View, name: str, node_id: str) -> VolumeHome | None:
+    """Return the placement that makes `node_id` the volume's primary, or None if it already is."""
+    before = find_placement(view, name)
+    if before is None:
+        return VolumeHome(
+            id=object_id(), spec=desired_placement_spec(view, name) or VolumeHomeSpec(name=name), node_id=node_id
+        )
+    if before.node_id == node_id:
+        return None
+    states = {before.node_id: VolumeState(number=before.number), **before.states} if before.released else before.states
+    return replace(before, node_id=node_id, number=before.number + 1, released=False, states=states)
+
+
+def awaits_volume_move(view: View, service: Service, task: Task) -> bool:
+    """Return whether the task stays on its drained node while its data is being moved to another one."""
+    spec = task_spec(view, task)
+    found = (find_placement(view, name) for name in (pinned_volume_names(view, service, task, spec) if spec else ()))
+    return any(home.moving and home.node_id == task.node_id for home in found if home)
+
+
+def _may_have_volume(node: Node, name: str) -> bool:
+    return node.description.volumes is None or name in node.description.volumes
+
+
+def _has_task_using_volume(view: View, node: Node, name: str) -> bool:
+    """Return whether a task on the node creates the volume, is about to, or was running at the node's last report."""
+    there = view.find(Task, "node", node.id)
+    for task in (task for task in there if should_run(task) or task.status.state is TaskState.RUNNING):
+        service, spec = view.get(Service, task.service_id), task_spec(view, task)
+        matching = _matching_mounts(spec, name) if spec else ()
+        if service and name in _resolve_names(task, (mount for mount in matching if _is_pinned(view, service, mount))):
+            return True
+    return False

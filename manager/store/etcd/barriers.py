@@ -1,0 +1,88 @@
+"""Implements linearizable reads on etcd.
+
+Every frame also writes the head key, so a quorum read of its mod_revision gives the revision that this replica must reach. All
+waiting readers share one such read, which starts after they arrived.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+import structlog
+
+from common.errors import ShoalError, Unavailable
+from manager.store.etcd.applier import LogApplier
+from manager.store.etcd.client import EtcdClient
+from manager.store.etcd.keys import KeyLayout
+
+log = structlog.get_logger()
+PROBE_INTERVAL = 5.0  # seconds between liveness checks of the watch
+MAX_WATCH_LAG = 2.0  # seconds before the watch switches to another etcd member
+
+
+class ReadBarriers:
+    def __init__(self, client: EtcdClient, keys: KeyLayout, follower: LogApplier, patience: float) -> None:
+        self._client = client
+        self._keys = keys
+        self._follower = follower
+        self._timeout = patience
+        self._readers: list[asyncio.Future[int]] = []
+        self._wake = asyncio.Event()
+
+    async def barrier(self) -> None:
+        """See Log.barrier."""
+        future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        self._readers.append(future)
+        self._wake.set()
+        try:
+            async with asyncio.timeout(self._timeout):
+                await self._wait_for_revision(await future)
+        except TimeoutError:
+            raise Unavailable("etcd does not answer in time: the committed state is unknown") from None
+
+    async def run(self) -> None:
+        """Serve waiting readers until cancelled. Raises ShoalError if etcd's revision went backward."""
+        asked: list[asyncio.Future[int]] = []
+        try:
+            while True:
+                await self._wake.wait()
+                self._wake.clear()
+                asked, self._readers = self._readers, []
+                await self._read_head_revision(asked)
+        finally:
+            closed = Unavailable("the log is closed: it cannot tell what is committed")
+            for future in (f for f in (*asked, *self._readers) if not f.done()):
+                future.set_exception(closed)
+
+    async def probe_watch(self) -> None:
+        """Check periodically that the watch keeps up, until cancelled."""
+        while True:
+            await asyncio.sleep(PROBE_INTERVAL)
+            try:
+                await self.barrier()
+            except Unavailable as error:
+                log.warning("changes in etcd cannot be read now", error=error.message)
+
+    async def _read_head_revision(self, readers: list[asyncio.Future[int]]) -> None:
+        seen = self._follower.revision
+        try:
+            head = await self._client.range(self._keys.head)
+        except Unavailable as error:
+            for future in (f for f in readers if not f.done()):
+                future.set_exception(error)
+            return
+        if head.header.revision < seen:
+            raise ShoalError(
+                f"etcd is at revision {head.header.revision}, this manager saw {seen} already: "
+                "etcd lost changes or was restored, so the manager reads it again from the beginning"
+            )
+        for future in (f for f in readers if not f.done()):
+            future.set_result(head.first.mod_revision)
+
+    async def _wait_for_revision(self, revision: int) -> None:
+        try:
+            async with asyncio.timeout(MAX_WATCH_LAG):
+                await self._follower.wait_for_revision(revision)
+        except TimeoutError:
+            self._follower.restart_watch()
+            await self._follower.wait_for_revision(revision)

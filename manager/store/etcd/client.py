@@ -1,0 +1,223 @@
+"""Calls an etcd cluster through its JSON gateway, trying each member in turn until one responds.
+
+Any request may be delivered twice, so callers must guard non-idempotent writes with compares. A watch ends when its connection
+closes, and the caller resumes it from the last revision that it saw.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import ssl
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from typing import Any, Self, TypeVar
+
+import msgspec
+from aiohttp import ClientError, ClientResponse, ClientSession, ClientTimeout, TCPConnector
+
+from common.errors import Forbidden, InvalidArgument, NoSpace, NotFound, ShoalError, Unavailable
+from manager.store.etcd.wire import (
+    ErrorResponse,
+    KeepAliveResponse,
+    KeyValue,
+    Lease,
+    Op,
+    RangeResponse,
+    TxnResponse,
+    WatchLine,
+    WatchResponse,
+    prefix_end,
+)
+
+T = TypeVar("T")
+ATTEMPT_TIMEOUT = ClientTimeout(total=3, sock_connect=1)  # seconds
+WATCH_TIMEOUT = ClientTimeout(total=None, sock_connect=1)
+RETRY_DELAY = 0.2  # seconds, after every member has failed
+_MAX_INLINE_BODY = 1 << 19  # bytes; larger request bodies are streamed
+PAGE_SIZE = 16  # keys per request, each up to 1 MiB
+# Make a member that has lost its quorum fail the request, instead of holding an idle watch open.
+_HEADERS = {"Grpc-Metadata-hasleader": "true", "Content-Type": "application/json"}
+_NOT_FOUND, _RESOURCE_EXHAUSTED, _OUT_OF_RANGE = 5, 8, 11
+_PERMANENT_ERRORS: dict[int, type[ShoalError]] = {3: InvalidArgument, _NOT_FOUND: NotFound, 7: Forbidden, 16: Forbidden}
+
+
+class RevisionCompacted(Exception):
+    """Raised when etcd has compacted the requested revision."""
+
+
+class _ResponseTooLarge(Exception):
+    """Raised when a response exceeds the gateway's size limit. Retry with a smaller page."""
+
+
+class _RetryableError(Exception):
+    """Raised when this etcd member cannot respond but another one might."""
+
+
+class EtcdClient:
+    """Sends requests to the etcd members at `urls`, retrying each for up to `patience` seconds."""
+
+    def __init__(self, urls: Sequence[str], context: ssl.SSLContext | None = None, patience: float = 10.0) -> None:
+        self._urls = list(urls)
+        self._context = context
+        self._timeout = patience
+        self._url_index = 0
+        self._cluster_id = 0
+
+    async def __aenter__(self) -> Self:
+        connector = TCPConnector(ssl=self._context if self._context is not None else True, limit=0)
+        self._session = ClientSession(connector=connector, headers=_HEADERS)
+        return self
+
+    async def __aexit__(self, *exc: object) -> None:
+        await self._session.close()
+
+    async def range(self, key: bytes, end: bytes = b"", *, revision: int = 0, limit: int = 0) -> RangeResponse:
+        """Read a key range linearizably, or as of `revision`. Raises RevisionCompacted."""
+        body = {"key": key, "range_end": end, "revision": str(revision), "limit": str(limit)}
+        return await self._call("/v3/kv/range", body, RangeResponse)
+
+    async def read_prefix(self, prefix: bytes, revision: int) -> list[KeyValue]:
+        """Return all keys under `prefix` as of `revision`, in key order."""
+        found: list[KeyValue] = []
+        key, more, limit = prefix, True, PAGE_SIZE
+        while more:
+            try:
+                answer = await self.range(key, prefix_end(prefix), revision=revision, limit=limit)
+            except _ResponseTooLarge:
+                if limit == 1:
+                    raise ShoalError(
+                        "etcd's gateway does not carry a single key of the store: raise its limits"
+                    ) from None
+                limit = max(limit // 4, 1)
+                continue
+            found += answer.kvs
+            more = answer.more
+            key = found[-1].key + b"\0" if found else key
+        return found
+
+    async def txn(self, compare: Sequence[Op], success: Sequence[Op], failure: Sequence[Op] = ()) -> TxnResponse:
+        return await self._call("/v3/kv/txn", {"compare": compare, "success": success, "failure": failure}, TxnResponse)
+
+    async def grant(self, ttl: int) -> Lease:
+        return await self._call("/v3/lease/grant", {"TTL": str(ttl)}, Lease)
+
+    async def keep_alive(self, lease: int) -> Lease:
+        return (await self._call("/v3/lease/keepalive", {"ID": str(lease)}, KeepAliveResponse)).result
+
+    async def revoke(self, lease: int) -> None:
+        await self._call("/v3/lease/revoke", {"ID": str(lease)}, TxnResponse)
+
+    async def watch(
+        self, prefix: bytes, start: int = 0, *, puts_only: bool = False
+    ) -> AsyncGenerator[WatchResponse, None]:
+        """Stream the changes under `prefix` from revision `start` (0 for now).
+
+        The first response arrives immediately and has no events.
+
+        Raises RevisionCompacted, or Unavailable when the connection ends.
+        """
+        request = {"key": prefix, "range_end": prefix_end(prefix), "start_revision": str(start), "fragment": True}
+        request["filters"] = ["NODELETE"] if puts_only else []
+        url = self._urls[self._url_index]
+        try:
+            async with self._session.post(
+                url + "/v3/watch", data=msgspec.json.encode({"create_request": request}), timeout=WATCH_TIMEOUT
+            ) as response:
+                async for line in _read_lines(response):
+                    yield self._parse_watch_line(line)
+        except (ClientError, OSError, TimeoutError, _RetryableError) as error:
+            raise Unavailable(f"the watch on etcd {url} ended: {error}") from None
+        finally:
+            self._switch_member(url)
+
+    def _parse_watch_line(self, line: bytes) -> WatchResponse:
+        told = msgspec.json.decode(line, type=WatchLine, strict=False)
+        if told.result is None:
+            raise _RetryableError(str(told.error))
+        if told.result.compact_revision:
+            raise RevisionCompacted
+        if told.result.canceled:
+            raise _RetryableError(told.result.cancel_reason)
+        self._check_cluster(told.result.header.cluster_id)
+        return told.result
+
+    async def _call(self, path: str, body: Any, kind: type[T]) -> T:
+        """Send a request with retries. Raises Unavailable if no member responds in time; the request may still take effect."""
+        data = msgspec.json.encode(body)
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + self._timeout
+        tries = 0
+        while True:
+            url = self._urls[self._url_index]
+            try:
+                return await self._attempt(url + path, data, kind)
+            except (ClientError, OSError, TimeoutError, _RetryableError) as error:
+                self._switch_member(url)
+                tries += 1
+                if loop.time() >= deadline:
+                    raise self._unavailable_error(error) from None
+            if tries % len(self._urls) == 0:
+                await asyncio.sleep(RETRY_DELAY)
+
+    async def _attempt(self, url: str, data: bytes, kind: type[T]) -> T:
+        body = data if len(data) < _MAX_INLINE_BODY else io.BytesIO(data)
+        async with self._session.post(url, data=body, timeout=ATTEMPT_TIMEOUT) as response:
+            answer = await response.read()
+            if response.status != 200:
+                raise _parse_error(answer)
+            told = msgspec.json.decode(answer, type=kind, strict=False)
+            header = getattr(told, "header", None)
+            self._check_cluster(header.cluster_id if header is not None else 0)
+            return told
+
+    def _check_cluster(self, cluster: int) -> None:
+        if cluster and self._cluster_id and cluster != self._cluster_id:
+            raise ShoalError(
+                f"etcd at {', '.join(self._urls)} is another cluster than it was ({cluster:x}, not {self._cluster_id:x}): "
+                "was it recreated or restored? The manager reads it again from the beginning"
+            )
+        self._cluster_id = self._cluster_id or cluster
+
+    def _switch_member(self, url: str) -> None:
+        if self._urls[self._url_index] == url:
+            self._url_index = (self._url_index + 1) % len(self._urls)
+
+    def _unavailable_error(self, error: Exception) -> Unavailable:
+        why = str(error) or type(error).__name__
+        return Unavailable(
+            f"no member of etcd at {', '.join(self._urls)} answers ({why}): is it running, with a quorum?"
+        )
+
+
+def _parse_error(answer: bytes) -> Exception:
+    try:
+        failure = msgspec.json.decode(answer, type=ErrorResponse)
+    except msgspec.DecodeError:
+        return _RetryableError(answer[:200].decode(errors="replace"))
+    text = failure.text
+    if failure.code == _OUT_OF_RANGE and "compacted" in text:
+        return RevisionCompacted()
+    if failure.code == _RESOURCE_EXHAUSTED and "space exceeded" in text:
+        return NoSpace(
+            "etcd's database is full: compact and defragment it, or raise its quota; then changes work again"
+        )
+    if failure.code == _RESOURCE_EXHAUSTED and "larger than max" in text:
+        return _ResponseTooLarge()
+    if failure.code in _PERMANENT_ERRORS:
+        return _PERMANENT_ERRORS[failure.code](f"etcd refused a request of the store: {text}")
+    return _RetryableError(text)
+
+
+async def _read_lines(response: ClientResponse) -> AsyncIterator[bytes]:
+    """Yield the response's lines, with no length limit."""
+    if response.status != 200:
+        raise _parse_error(await response.read())
+    pending: list[bytes] = []
+    async for chunk in response.content.iter_any():
+        *whole, rest = chunk.split(b"\n")
+        for line in whole:
+            text, pending = b"".join([*pending, line]), []
+            if text:
+                yield text
+        pending.append(rest)
+    raise _RetryableError("the connection was closed")

@@ -1,0 +1,95 @@
+"""Takes snapshots in etcd. The leader writes the state in parts, then one fenced txn activates it and deletes what it supersedes.
+
+A deposed leader fails the txn's compare and leaves only orphaned parts, which the next snapshot deletes. Reads already in
+progress are served from etcd's history. The frames of the ending epoch remain until the next snapshot, so that a retried txn can
+detect its first attempt.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import secrets
+
+import msgspec
+import structlog
+from msgspec.structs import replace
+
+from common.errors import NoSpace, Unavailable
+from manager.store.etcd.applier import LogApplier
+from manager.store.etcd.client import EtcdClient
+from manager.store.etcd.election import Election
+from manager.store.etcd.keys import KeyLayout, SnapshotPointer, part_key, split_into_parts
+from manager.store.etcd.wire import compare_modified, delete_op, prefix_end, put_op
+from manager.store.log import Machine
+
+log = structlog.get_logger()
+PART_SIZE = 1 << 20  # bytes
+RETRY_DELAY = 10.0  # seconds
+
+
+class Compactor:
+    """Takes a snapshot after `every` entries or `size` bytes of entries."""
+
+    def __init__(
+        self, client: EtcdClient, keys: KeyLayout, election: Election, machine: Machine, every: int, size: int
+    ) -> None:
+        self._client = client
+        self._keys = keys
+        self._election = election
+        self._machine = machine
+        self.every = every
+        self._size = size
+        self.force_snapshot = False  # ignore `every`
+        self.snapshots_taken = 0
+
+    async def run(self, follower: LogApplier) -> None:
+        """Take snapshots while this manager is the leader, until cancelled."""
+        while True:
+            await self._election.wait_for_leadership(True)
+            follower.frame_applied.clear()
+            if not self._should_snapshot(follower):
+                await follower.frame_applied.wait()
+                continue
+            try:
+                await self._compact(follower)
+            except (Unavailable, NoSpace) as error:
+                log.warning("no snapshot could be taken in etcd", error=error.message)
+                await asyncio.sleep(RETRY_DELAY)
+
+    def _should_snapshot(self, follower: LogApplier) -> bool:
+        entries = follower.index - follower.pointer.index
+        return entries >= (1 if self.force_snapshot else self.every) or follower.size >= self._size
+
+    async def _compact(self, follower: LogApplier) -> None:
+        fence, epoch = self._election.fencing_token(), follower.epoch
+        index, revision, encode = follower.index, follower.revision, self._machine.snapshot()
+        if not fence:
+            raise Unavailable("this manager is not the leader any more")
+        state = await asyncio.to_thread(encode)
+        written = await write_snapshot(self._client, self._keys, state)
+        pointer = replace(written, index=index, revision=revision, previous=epoch, origin=follower.pointer.origin)
+        kept = self._keys.snapshot(pointer.id)
+        answer = await self._client.txn(
+            [*self._election.fence_compares(fence), compare_modified(self._keys.pointer, epoch)],
+            [
+                put_op(self._keys.pointer, msgspec.json.encode(pointer)),
+                delete_op(self._keys.entries, self._keys.epoch(self._keys.entries, epoch)),
+                delete_op(self._keys.parts, self._keys.epoch(self._keys.parts, epoch)),
+                delete_op(self._keys.snapshots, kept),
+                delete_op(prefix_end(kept), prefix_end(self._keys.snapshots)),
+            ],
+        )
+        self.snapshots_taken += answer.succeeded
+        self.force_snapshot = self.force_snapshot and not answer.succeeded
+        await follower.wait_for_revision(answer.header.revision if answer.succeeded else 0)
+        log.info("took a snapshot in etcd", index=index, parts=pointer.parts, counts=answer.succeeded)
+
+
+async def write_snapshot(client: EtcdClient, keys: KeyLayout, state: bytes) -> SnapshotPointer:
+    """Write a snapshot's parts and return a pointer that describes them. The pointer is not stored yet."""
+    id = secrets.token_hex(8)
+    parts = split_into_parts(state, PART_SIZE)
+    for number, data in enumerate(parts):
+        await client.txn([], [put_op(part_key(keys.snapshot(id), number), data)])
+    return SnapshotPointer(id=id, parts=len(parts), digest=hashlib.sha256(state).hexdigest())

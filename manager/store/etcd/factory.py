@@ -1,0 +1,39 @@
+"""Creates the etcd log and client from the daemon's settings."""
+
+from __future__ import annotations
+
+import ssl
+
+from common.errors import InvalidArgument
+from common.net import tls_trust
+from common.net.store_address import check_store, etcd_urls
+from common.settings import Settings
+from manager.store.etcd.client import EtcdClient
+from manager.store.etcd.log import EtcdLog
+
+
+def create_etcd_log(settings: Settings, node_id: str, address: str = "") -> EtcdLog:
+    """Create the log for this node, advertised at `address`.
+
+    Raises InvalidArgument for an invalid store address, prefix or certificate.
+    """
+    check_store(settings.store, settings.store_prefix)
+    urls = etcd_urls(settings.store, tls=bool(settings.store_ca))
+    return EtcdLog(urls, settings.store_prefix, node_id, address=address, context=_tls_context(settings))
+
+
+def create_etcd_client(settings: Settings, store: str) -> EtcdClient:
+    """Create a client for the etcd:// address `store`, using the configured certificates. Raises InvalidArgument."""
+    return EtcdClient(etcd_urls(store, tls=bool(settings.store_ca)), _tls_context(settings))
+
+
+def _tls_context(settings: Settings) -> ssl.SSLContext:
+    if not settings.store_ca:
+        return tls_trust.system_client_context()
+    try:
+        context = tls_trust.create_client_context(settings.store_ca)
+        if settings.store_cert:
+            context.load_cert_chain(settings.store_cert, settings.store_key)
+    except (OSError, ssl.SSLError) as error:
+        raise InvalidArgument(f"the certificates for etcd cannot be used: {error}") from None
+    return context

@@ -1,0 +1,109 @@
+"""Reads the log at one etcd revision: the current snapshot and the frames after it.
+
+etcd retains old revisions until it is compacted, so concurrent deletes do not affect the read. If a compaction intervenes, the
+read restarts at a newer revision.
+"""
+
+from __future__ import annotations
+
+import hashlib
+
+import msgspec
+
+from common.errors import ShoalError, Unavailable
+from manager.store.etcd.client import EtcdClient, RevisionCompacted
+from manager.store.etcd.keys import Frame, KeyLayout, SnapshotPointer, prefix_range
+from manager.store.etcd.wire import KeyValue, compare_created, put_op
+
+FORMAT_VERSION = 1
+_decode_frame = msgspec.msgpack.Decoder(Frame).decode
+_decode_pointer_json = msgspec.json.Decoder(SnapshotPointer).decode
+
+
+class CommittedFrame(msgspec.Struct, frozen=True):
+    """Holds one committed frame: its name, which identifies the proposer, its etcd revision and its entries."""
+
+    name: bytes
+    revision: int
+    entries: list[bytes]
+
+    @property
+    def size(self) -> int:
+        return sum(len(entry) for entry in self.entries)
+
+
+class LoadedLog(msgspec.Struct, frozen=True):
+    """Holds the log as of `revision`. `state` is None if there is no snapshot or the reader already has it."""
+
+    revision: int
+    epoch: int
+    pointer: SnapshotPointer
+    state: bytes | None
+    frames: list[CommittedFrame]
+
+
+class LogLoader:
+    def __init__(self, client: EtcdClient, keys: KeyLayout) -> None:
+        self._client = client
+        self._keys = keys
+
+    async def load(self, known: int = -1) -> LoadedLog:
+        """Read the whole log. Skip the snapshot if it ends at or before revision `known`."""
+        while True:
+            try:
+                return await self._load(known)
+            except RevisionCompacted:
+                continue
+
+    async def _load(self, known: int) -> LoadedLog:
+        found = await self._client.range(self._keys.pointer)
+        if not found.kvs:
+            await self._initialize_log()
+            found = await self._client.range(self._keys.pointer)
+        at, pointer = found.header.revision, decode_pointer(found.first.value)
+        if pointer.arriving:
+            raise Unavailable("the cluster's state is still being moved to etcd: wait until the managers have finished")
+        state = await self._read_snapshot(pointer, at) if pointer.id and pointer.revision > known else None
+        kvs = await self._client.read_prefix(self._keys.entries, at)
+        frames = [await self.read_frame(kv, at) for kv in kvs if kv.mod_revision > pointer.revision]
+        whole = [frame for frame in frames if frame is not None]
+        if len(whole) < len(frames):
+            raise ShoalError(
+                f"the log in etcd below {self._keys.log.decode()} is damaged: parts of an entry are missing"
+            )
+        return LoadedLog(at, found.first.mod_revision, pointer, state, sorted(whole, key=lambda f: f.revision))
+
+    async def read_frame(self, kv: KeyValue, at: int = 0) -> CommittedFrame | None:
+        """Decode an entry key, reading its parts at revision `at`. Return None if the parts were deleted."""
+        frame = _decode_frame(kv.value)
+        epoch, name = kv.key[len(self._keys.entries) :].split(b"/", 1)
+        if not frame.parts:
+            return CommittedFrame(name, kv.mod_revision, frame.entries)
+        parts = await self._client.read_prefix(self._keys.parts_of(int(epoch, 16), name), at)
+        if len(parts) != frame.parts:
+            return None
+        return CommittedFrame(name, kv.mod_revision, [b"".join(part.value for part in parts)])
+
+    async def _initialize_log(self) -> None:
+        """Create an empty log under an unused prefix."""
+        empty = put_op(self._keys.pointer, msgspec.json.encode(SnapshotPointer()))
+        await self._client.txn([compare_created(self._keys.pointer, 0)], [empty])
+
+    async def _read_snapshot(self, pointer: SnapshotPointer, at: int) -> bytes:
+        parts = await self._client.read_prefix(prefix_range(self._keys.snapshot(pointer.id))[0], at)
+        state = b"".join(part.value for part in parts)
+        if hashlib.sha256(state).hexdigest() != pointer.digest:
+            raise ShoalError(
+                f"the snapshot in etcd below {self._keys.snapshot(pointer.id).decode()} is damaged: "
+                f"{len(parts)} of {pointer.parts} parts are there: restore etcd from its backup"
+            )
+        return state
+
+
+def decode_pointer(value: bytes) -> SnapshotPointer:
+    pointer = _decode_pointer_json(value)
+    if pointer.format > FORMAT_VERSION:
+        raise ShoalError(
+            f"the log in etcd has format {pointer.format}, which a newer Shoal wrote; this one knows {FORMAT_VERSION}: upgrade it"
+        )
+    return pointer

@@ -1,0 +1,169 @@
+"""Implements the store's `Log` protocol on a user-operated etcd cluster, which provides ordering and durability.
+
+Entries are batched into frames, and each frame is a key that one txn writes once. Every replica watches the frames and applies
+them in etcd's revision order. As with Raft, the state machine detects conflicts through object versions. This is equivalent to
+comparing mod_revision, because an object's version is the entry that last wrote it and an entry is applied only after all earlier
+ones. Compares cover what versions cannot: they fence a leader's writes with its election key, and deduplicate retried txns
+(manager/store/etcd/proposer.py).
+
+A cluster uses only the keys under its prefix (manager/store/etcd/keys.py), so several clusters can share one etcd.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+
+import msgspec
+
+from common.errors import Unavailable, leaf_exceptions
+from manager.store.etcd.applier import LogApplier
+from manager.store.etcd.barriers import ReadBarriers
+from manager.store.etcd.client import EtcdClient
+from manager.store.etcd.compactor import Compactor
+from manager.store.etcd.election import Election
+from manager.store.etcd.keys import KeyLayout
+from manager.store.etcd.proposer import Proposer
+from manager.store.log import Machine, not_leader_error
+from manager.store.raft.membership import Member
+
+
+class EtcdLogOptions(msgspec.Struct, frozen=True):
+    """Configures the etcd log. `ttl` is the leader's lease and `patience` is the request timeout, both in seconds.
+
+    A snapshot is taken after `snapshot_every` entries or `snapshot_size` bytes of entries.
+    """
+
+    ttl: int = 4
+    patience: float = 10.0
+    snapshot_every: int = 10_000
+    snapshot_size: int = 64 << 20
+
+
+class _Components(msgspec.Struct, frozen=True):
+    election: Election
+    proposer: Proposer
+    barriers: ReadBarriers
+    compactor: Compactor
+
+
+class EtcdLog:
+    """Stores the log in the etcd cluster at `urls`. `member` is this manager's node ID, and `address` is its advertised address."""
+
+    votes = False  # the quorum is etcd's, not the managers'
+
+    def __init__(
+        self,
+        urls: Sequence[str],
+        prefix: str,
+        member: str,
+        *,
+        address: str = "",
+        context: ssl.SSLContext | None = None,
+        options: EtcdLogOptions | None = None,
+    ) -> None:
+        self._urls = urls
+        self._keys = KeyLayout(prefix)
+        self._member = member
+        self._address = address
+        self._context = context
+        self._options = options or EtcdLogOptions()
+        self._components: _Components | None = None
+
+    @asynccontextmanager
+    async def run(self, machine: Machine) -> AsyncIterator[None]:
+        keys, options = self._keys, self._options
+        # Requests time out before their callers do, because their errors are more specific.
+        async with EtcdClient(self._urls, self._context, options.patience * 0.8) as client:
+            election = Election(client, keys, self._member, self._address, options.ttl)
+            proposer = Proposer(client, keys, election, options.patience)
+            follower = LogApplier(client, keys, machine, proposer.on_frame_applied)
+            barriers = ReadBarriers(client, keys, follower, options.patience)
+            compactor = Compactor(client, keys, election, machine, options.snapshot_every, options.snapshot_size)
+            await follower.load()
+            try:
+                async with asyncio.TaskGroup() as group:
+                    work = [follower.run(), proposer.run(follower), barriers.run(), barriers.probe_watch()]
+                    tasks = [group.create_task(each) for each in work]
+                    try:
+                        await election.refresh(barriers.barrier)  # a sole manager is elected immediately
+                        tasks += [
+                            group.create_task(each)
+                            for each in (election.run(barriers.barrier), compactor.run(follower))
+                        ]
+                        self._components = _Components(election, proposer, barriers, compactor)
+                        yield
+                    finally:
+                        self._components = None
+                        for task in tasks:
+                            task.cancel()
+                        await election.resign()
+            except BaseExceptionGroup as failures:
+                # Unwrap the group, so that the caller sees the body's original exception.
+                raise next(leaf_exceptions(failures)) from None
+
+    async def propose(self, data: bytes, *, leading: bool = False) -> int:
+        parts = self._require_components()
+        fence = parts.election.fencing_token() if leading else 0
+        if leading and not fence:
+            raise not_leader_error()
+        return await parts.proposer.propose(data, fence)
+
+    async def barrier(self) -> None:
+        await self._require_components().barriers.barrier()
+
+    def set_snapshot_policy(self, every: int, older: int) -> None:
+        """Take a snapshot every `every` entries. `older` is ignored, because etcd retains only the newest snapshot."""
+        self._require_components().compactor.every = every
+
+    def force_compaction(self) -> None:
+        """See `RaftLog.force_compaction`. Here it takes effect with the next entry."""
+        self._require_components().compactor.force_snapshot = True
+
+    def is_leader(self) -> bool:
+        return self.term() > 0
+
+    def term(self) -> int:
+        return self._components.election.fencing_token() if self._components is not None else 0
+
+    async def confirm_leadership(self) -> int:
+        return await self._require_components().election.confirm_leadership()
+
+    async def wait_for_leadership(self, wanted: bool) -> None:
+        await self._require_components().election.wait_for_leadership(wanted)
+
+    @property
+    def leader(self) -> str:
+        """Return the leader's node ID, or "" if it is unknown."""
+        return self._require_components().election.leader
+
+    # -- membership, with the same interface as manager/store/raft/log.py
+
+    @property
+    def incarnation(self) -> str:
+        """Return "", because a manager that uses etcd has no local log to lose."""
+        return ""
+
+    async def wait_until_joined(self) -> None:
+        """Return immediately, because a manager is a member as soon as its log is running."""
+
+    def members(self) -> list[Member]:
+        return self._require_components().election.members()
+
+    async def add(self, id: str, address: str, incarnation: str = "") -> None:
+        """Register the manager `id` at `address`. Raises Unavailable."""
+        await self._require_components().election.add(id, address)
+
+    async def remove(self, id: str) -> None:
+        """Remove a manager.
+
+        Raises Unavailable if this manager is not the leader. A leader that removes itself steps down and raises it too.
+        """
+        await self._require_components().election.remove(id)
+
+    def _require_components(self) -> _Components:
+        if self._components is None:
+            raise Unavailable("the log is closed: no change can be committed")
+        return self._components

@@ -1,0 +1,180 @@
+"""Batches proposals into etcd txns, and resolves each one with its index once it is applied locally.
+
+A frame is written at most once, even if its txn is retried: the txn requires that the key does not exist and that the epoch in
+the key's name is current. Frames are deleted only in past epochs, so a delayed request cannot recreate one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections import deque
+from collections.abc import Sequence
+
+import msgspec
+
+from common.errors import ShoalError, Unavailable
+from manager.store.etcd.applier import ApplyResults, LogApplier
+from manager.store.etcd.client import EtcdClient
+from manager.store.etcd.election import Election
+from manager.store.etcd.keys import Frame, KeyLayout, part_key, split_into_parts
+from manager.store.etcd.loader import decode_pointer
+from manager.store.etcd.wire import KeyValue, Op, TxnResponse, compare_created, compare_modified, get_op, put_op
+from manager.store.log import not_leader_error
+
+MAX_PENDING_PROPOSALS = 10_000
+MAX_FRAME_BYTES = 1 << 20  # leaves space for keys and compares within etcd's 1.5 MiB request limit
+MAX_FRAME_ENTRIES = 2_000
+MAX_TXNS_IN_FLIGHT = 2
+_encode = msgspec.msgpack.Encoder().encode
+
+
+class Proposal(msgspec.Struct, gc=False):
+    data: bytes
+    fence: int  # required fencing token, or 0 for none
+    future: asyncio.Future[int]
+
+
+class Proposer:
+    """Writes proposals to etcd. Each proposal times out after `patience` seconds."""
+
+    def __init__(self, client: EtcdClient, keys: KeyLayout, election: Election, patience: float) -> None:
+        self._client = client
+        self._keys = keys
+        self._election = election
+        self._timeout = patience
+        self._token = secrets.token_hex(8).encode()
+        self._sequence = 0
+        self._queue: deque[Proposal] = deque()
+        self._sent: dict[bytes, list[Proposal]] = {}
+        self._wake = asyncio.Event()
+        self._pending_count = 0
+
+    async def propose(self, data: bytes, fence: int = 0) -> int:
+        """See Log.propose."""
+        if self._pending_count >= MAX_PENDING_PROPOSALS:
+            raise Unavailable(f"{MAX_PENDING_PROPOSALS} changes wait to be committed already: try again in a moment")
+        proposal = Proposal(data, fence, asyncio.get_running_loop().create_future())
+        self._queue.append(proposal)
+        self._wake.set()
+        self._pending_count += 1
+        try:
+            async with asyncio.timeout(self._timeout):
+                return await proposal.future
+        except TimeoutError:
+            raise Unavailable("etcd did not take the change in time; it may still commit later") from None
+        finally:
+            self._pending_count -= 1
+
+    async def run(self, follower: LogApplier) -> None:
+        """Send queued proposals until cancelled."""
+        slots = asyncio.Semaphore(MAX_TXNS_IN_FLIGHT)
+        try:
+            async with asyncio.TaskGroup() as group:
+                while True:
+                    await slots.acquire()
+                    group.create_task(self._send(await self._next_batch(), follower, slots))
+        finally:
+            closed = Unavailable("the log is closed: no change can be committed")
+            _fail([*self._queue, *(p for sent in self._sent.values() for p in sent)], closed)
+
+    def on_frame_applied(self, name: bytes, results: ApplyResults) -> None:
+        """Resolve the proposals of an applied frame, if this replica sent it."""
+        for proposal, (index, error) in zip(self._sent.pop(name, ()), results, strict=False):
+            if proposal.future.done():
+                continue
+            if error is None:
+                proposal.future.set_result(index)
+            else:
+                proposal.future.set_exception(error)
+
+    async def _next_batch(self) -> list[Proposal]:
+        """Wait for proposals, and return as many with the same fencing token as fit in one txn."""
+        while True:
+            while self._queue and self._queue[0].future.done():  # the caller gave up
+                self._queue.popleft()
+            if self._queue:
+                break
+            self._wake.clear()
+            await self._wake.wait()
+        batch = [self._queue.popleft()]
+        size = len(batch[0].data)
+        while self._queue and len(batch) < MAX_FRAME_ENTRIES and self._queue[0].fence == batch[0].fence:
+            size += len(self._queue[0].data) + 8
+            if size > MAX_FRAME_BYTES:
+                break
+            batch.append(self._queue.popleft())
+        return batch
+
+    async def _send(self, batch: list[Proposal], follower: LogApplier, slots: asyncio.Semaphore) -> None:
+        self._sequence += 1
+        name = self._token + b".%x" % self._sequence
+        self._sent[name] = batch
+        try:
+            try:
+                revision = await self._commit(name, batch, follower)
+            finally:
+                slots.release()
+            await follower.wait_for_revision(revision)
+            # A proposal is still pending here only if a snapshot replaced the frame before this replica read it.
+            _fail(
+                batch,
+                Unavailable("the change was committed, but its result is not known: check before you try again"),
+            )
+        except ShoalError as error:
+            _fail(batch, error)
+        finally:
+            self._sent.pop(name, None)
+
+    async def _commit(self, name: bytes, batch: list[Proposal], follower: LogApplier) -> int:
+        """Write the frame and return its revision. Raises Unavailable; unless the message rules it out, the frame may have committed."""
+        epoch, fence = follower.epoch, batch[0].fence
+        while True:
+            frame = await self._prepare_frame(epoch, name, [proposal.data for proposal in batch])
+            key = self._keys.entry(epoch, name)
+            compare = [
+                compare_created(key, 0),
+                compare_modified(self._keys.pointer, epoch),
+                *self._election.fence_compares(fence),
+            ]
+            answer = await self._client.txn(
+                compare, [put_op(key, frame), put_op(self._keys.head, b"")], [get_op(key), get_op(self._keys.pointer)]
+            )
+            if answer.succeeded:
+                return answer.header.revision
+            there, pointer = (response.response_range.first for response in answer.responses)
+            if there.mod_revision:  # an earlier attempt succeeded
+                return there.mod_revision
+            epoch = _next_epoch(epoch, pointer, fence)
+
+    async def _prepare_frame(self, epoch: int, name: bytes, entries: Sequence[bytes]) -> bytes:
+        """Return the entry key's value. An oversized entry is first written as parts, which have no effect until that key exists."""
+        if sum(map(len, entries)) <= MAX_FRAME_BYTES:
+            return _encode(Frame(list(entries)))
+        parts = split_into_parts(entries[0], MAX_FRAME_BYTES)
+        under = self._keys.parts_of(epoch, name)
+        for number, data in enumerate(parts):
+            await self._put_part(part_key(under, number), data)
+        return _encode(Frame([], len(parts)))
+
+    async def _put_part(self, key: bytes, data: bytes) -> TxnResponse:
+        whole: list[Op] = [put_op(key, data)]
+        return await self._client.txn([], whole)
+
+
+def _next_epoch(epoch: int, pointer: KeyValue, fence: int) -> int:
+    """Return the epoch in which to retry a frame that was not found. Raises Unavailable if a retry is unsafe."""
+    if pointer.mod_revision == epoch:
+        assert fence  # no other compare can have failed
+        raise not_leader_error()
+    if not pointer.mod_revision:
+        raise Unavailable("the log in etcd is gone, so the change was not committed: was etcd recreated or restored?")
+    if decode_pointer(pointer.value).previous != epoch:  # it may have committed and then been compacted
+        raise Unavailable("this manager is behind: it does not know whether the change was committed")
+    return pointer.mod_revision
+
+
+def _fail(proposals: Sequence[Proposal], error: ShoalError) -> None:
+    for proposal in proposals:
+        if not proposal.future.done():
+            proposal.future.set_exception(error)

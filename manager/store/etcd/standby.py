@@ -1,0 +1,83 @@
+"""Speeds up leader failover: the next candidate probes the leader, and deposes a dead one without waiting for its lease to expire.
+
+An unreachable leader may still be alive, in which case fencing rejects its writes (manager/store/etcd/election.py). To avoid needless
+failovers, the standby never deposes a leader that it has not reached before. It also ignores timeouts if no other manager is
+reachable, because it is then probably isolated itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Protocol
+
+import msgspec
+import structlog
+
+log = structlog.get_logger()
+LEADER_PROBE_INTERVAL = 0.3  # seconds
+CONNECT_TIMEOUT = 0.5  # seconds; the kernel accepts connections even if the manager is busy or frozen
+UNREACHABLE_TIMEOUT = 1.0  # seconds
+
+
+class Incumbent(msgspec.Struct, frozen=True):
+    """Describes the leader that the standby monitors.
+
+    `since` is its fencing token, and `others` are the remaining candidates' addresses.
+    """
+
+    address: str
+    key: bytes
+    since: int
+    others: Sequence[str] = ()
+
+
+class StandbyElection(Protocol):
+    def incumbent(self) -> Incumbent | None:
+        """Return the current leader if this manager is next in line, and None otherwise."""
+
+    async def depose(self, leader: Incumbent) -> None:
+        """End the given leadership term. Raises Unavailable."""
+
+
+class Standby:
+    """Monitors the leader. `reach` probes a host:port, and returns True if it connects, False if it is refused and None otherwise."""
+
+    def __init__(
+        self, line: StandbyElection, clock: Callable[[], float], reach: Callable[[str], Awaitable[bool | None]]
+    ) -> None:
+        self._election = line
+        self._clock = clock
+        self._probe = reach
+        self._reached_token = 0  # fencing token of the last leader that was reached
+        self._last_contact = 0.0
+
+    async def check_leader(self) -> None:
+        """Probe the leader once, and depose it if it is down. Raises Unavailable."""
+        leader = self._election.incumbent()
+        if leader is None or not leader.address:
+            return
+        answer = await self._probe(leader.address)
+        if answer:
+            self._reached_token, self._last_contact = leader.since, self._clock()
+        elif self._reached_token == leader.since and (answer is False or await self._is_down(leader)):
+            log.warning("the leading manager is gone, this one takes over", address=leader.address)
+            await self._election.depose(leader)
+
+    async def _is_down(self, leader: Incumbent) -> bool:
+        if self._clock() - self._last_contact < UNREACHABLE_TIMEOUT:
+            return False
+        return any(await asyncio.gather(*map(self._probe, leader.others)))
+
+
+async def probe_address(address: str) -> bool | None:
+    host, _, port = address.rpartition(":")
+    try:
+        async with asyncio.timeout(CONNECT_TIMEOUT):
+            _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
+    except ConnectionRefusedError:
+        return False
+    except (OSError, TimeoutError):
+        return None
+    writer.transport.abort()
+    return True

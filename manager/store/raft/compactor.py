@@ -1,0 +1,102 @@
+"""Takes snapshots and compacts the Raft log while the member continues to serve.
+
+The state is captured synchronously, then encoded and written in a thread. Once the snapshot is durable, the driver loop truncates
+the log.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from concurrent.futures import Executor
+from itertools import accumulate, takewhile
+
+from common.errors import NoSpace
+from manager.store.log import Machine
+from manager.store.raft.core import Core, Snapshot
+from manager.store.raft.storage import Storage
+
+MAX_LAG_FACTOR = 5  # times `every` or SNAPSHOT_LOG_BYTES: the most retained for slow followers
+SNAPSHOT_LOG_BYTES = 64 << 20  # log size that triggers a snapshot, unless the state is larger
+RETRY_TICKS = 100  # before retrying after a full disk
+
+
+class Compactor:
+    """Snapshots every `every` entries and retains `keep` entries in memory. `disk` is the only thread that accesses the WAL."""
+
+    def __init__(self, core: Core, storage: Storage, machine: Machine, disk: Executor, every: int, keep: int) -> None:
+        self._core = core
+        self._storage = storage
+        self._machine = machine
+        self._disk = disk
+        self.every = every
+        self._min_retained = keep
+        self.force_snapshot = False  # ignore `every`, and retain nothing for followers
+        self._is_forced = False
+        self._running = False
+        self._saved_snapshot: Snapshot | None = None  # saved, but the log is not truncated yet
+        self._not_before = 0
+
+    async def advance(self, group: asyncio.TaskGroup, applied: int, now: int, wake: asyncio.Event) -> None:
+        """Start a snapshot in `group`, or finish a saved one. The driver calls this between two Readys, with `now` in ticks."""
+        if self._saved_snapshot is not None:
+            await self._truncate_log(self._saved_snapshot, now)
+        elif self._should_snapshot(applied, now):
+            self._running = True
+            self._is_forced, self.force_snapshot = self.force_snapshot, False
+            log = self._core.state.log
+            snapshot = Snapshot(applied, log.term(applied), self._core.state.config)
+            group.create_task(self._save(snapshot, now, wake))
+
+    def _should_snapshot(self, applied: int, now: int) -> bool:
+        log = self._core.state.log
+        # The configuration belongs to the commit index, so that index must have been applied.
+        settled = applied == log.commit and not self._running and now >= self._not_before
+        large = self._storage.log_bytes >= max(SNAPSHOT_LOG_BYTES, self._storage.snapshot_bytes)
+        wanted = 1 if large or self._storage.needs_rekey or self.force_snapshot else self.every
+        return settled and applied - log.snapshot.index >= wanted
+
+    async def _save(self, snapshot: Snapshot, now: int, wake: asyncio.Event) -> None:
+        capture = self._machine.snapshot()
+
+        def save() -> Snapshot:
+            whole = Snapshot(snapshot.index, snapshot.term, snapshot.config, capture())
+            self._storage.save_snapshot(whole)
+            return snapshot
+
+        try:
+            self._saved_snapshot = await asyncio.to_thread(save)
+        except NoSpace:
+            self._not_before = now + RETRY_TICKS
+            self._running = False
+            self.force_snapshot |= self._is_forced
+        wake.set()
+
+    async def _truncate_log(self, snapshot: Snapshot, now: int) -> None:
+        self._saved_snapshot = None
+        self._running = False
+        if snapshot.index <= self._core.state.log.snapshot.index:
+            return
+        try:
+            await asyncio.get_running_loop().run_in_executor(self._disk, self._storage.compact, snapshot.index)
+        except NoSpace:
+            self._not_before = now + RETRY_TICKS
+            self.force_snapshot |= self._is_forced
+            return
+        self._core.compact(snapshot, 0 if self._is_forced else self._entries_to_retain(snapshot))
+
+    def _entries_to_retain(self, snapshot: Snapshot) -> int:
+        """Return how many entries to retain. Within limits, a leader retains enough that no active follower needs another snapshot."""
+        progress = self._core.state.progress.values()
+        held = [max(each.match, each.pending_snapshot) for each in progress if each.active]
+        missing = min(snapshot.index - min(held, default=snapshot.index), MAX_LAG_FACTOR * self.every)
+        return max(
+            self._count_fitting_entries(snapshot.index, self._min_retained, SNAPSHOT_LOG_BYTES),
+            self._count_fitting_entries(snapshot.index, missing, MAX_LAG_FACTOR * SNAPSHOT_LOG_BYTES),
+        )
+
+    def _count_fitting_entries(self, index: int, count: int, size: int) -> int:
+        """Return how many entries ending at `index` fit within `count` entries and `size` bytes."""
+        log = self._core.state.log
+        newest = reversed(log.slice(max(index - count, log.offset) + 1, index + 1))
+        sizes = accumulate(len(entry.data) for entry in newest)
+        return sum(1 for _ in takewhile(lambda total: total <= size, sizes))

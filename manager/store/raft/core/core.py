@@ -1,0 +1,208 @@
+"""Implements one Raft member: dispatches inputs by term and message type, and collects outputs into a `Ready`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from random import Random
+from typing import Any
+
+from manager.store.raft.core import election, reads, replication
+from manager.store.raft.core import messages as m
+from manager.store.raft.core.progress import FlowState
+from manager.store.raft.core.state import Ready, Role, Settings, State
+from manager.store.raft.core.types import Config, EntryKind, HardState, PersistedState, Snapshot, encode_config
+
+
+class Core:
+    """The Raft state machine of member `id`. `rng` randomizes election timeouts. Callers may read the attributes of `state`."""
+
+    def __init__(self, id: str, durable: PersistedState, rng: Random, settings: Settings = Settings()) -> None:  # noqa: B008 (immutable)
+        self.state = State(id, durable, rng, settings)
+        self._persisted_state = self._hard_state()
+
+    # -- inputs
+
+    def tick(self) -> None:
+        if self.state.role is Role.LEADER:
+            replication.tick(self.state)
+        else:
+            election.tick(self.state)
+
+    def campaign(self) -> None:
+        """Start an election without waiting for the election timeout."""
+        if self.state.role is not Role.LEADER:
+            election.campaign(self.state)
+
+    def report_disconnect(self, of: str) -> None:
+        """Report that the connection to `of` broke, as it does when a process dies. If that was the leader, an election starts sooner."""
+        election.on_disconnect(self.state, of)
+
+    def step(self, message: m.Message) -> None:
+        """Process a message. Messages may be reordered, duplicated or delayed."""
+        if not self._should_ignore_sender(message) and self._check_term(message):
+            _HANDLERS[type(message)](self.state, message)
+
+    def propose(self, data: Sequence[bytes]) -> int:
+        """Propose entries and return the index of the first one if this member is the leader.
+
+        Return 0 if they were forwarded to the leader, and -1 if there is no leader or a leadership transfer is in progress.
+        """
+        state = self.state
+        if state.role is Role.LEADER and not state.transferee:
+            first = state.log.last + 1
+            state.append_entries((EntryKind.DATA, item) for item in data)
+            return first
+        if state.role is Role.LEADER or not state.leader:
+            return -1
+        state.send(m.Propose(state.id, state.leader, state.term, list(data)))
+        return 0
+
+    def read(self, ticket: int) -> bool:
+        """Request a read index for a linearizable read. The result appears in `Ready.reads`, unless the request is lost."""
+        return reads.request_read_index(self.state, self.state.id, ticket)
+
+    def change_config(self, config: Config) -> bool:
+        """Propose a configuration that differs by at most one voter. Leader only.
+
+        Return False if another change is pending or no entry of this term is committed yet.
+        """
+        state = self.state
+        if state.role is not Role.LEADER or state.transferee or not config.is_one_step_from(state.config):
+            return False
+        if state.log.commit < state.first_index or self._has_pending_config_change():
+            return False
+        state.append_entries([(EntryKind.CONFIG, encode_config(config))])
+        return True
+
+    def transfer_leadership(self, to: str) -> bool:
+        """Transfer leadership to `to` once its log is complete. Leader only; abandoned after one election timeout."""
+        return election.start_transfer(self.state, to)
+
+    def report_snapshot_progress(self, to: str) -> None:
+        """Report that the snapshot for `to` is still being sent, so that it is not considered lost."""
+        if (progress := self.state.progress.get(to)) is not None:
+            progress.heartbeats_since_snapshot = 0
+
+    def report_snapshot_failure(self, to: str) -> None:
+        """Report that the snapshot for `to` was not delivered, so that the follower is probed again."""
+        progress = self.state.progress.get(to)
+        if progress is not None and progress.flow is FlowState.SNAPSHOT:
+            progress.become_probe()
+
+    def compact(self, snapshot: Snapshot, keep: int) -> None:
+        """Discard the entries that the durable `snapshot` covers, except for the newest `keep`."""
+        self.state.log.compact(snapshot, keep)
+
+    # -- outputs
+
+    def ready(self) -> Ready | None:
+        """Return the work accumulated since the last `Ready`, or None. The caller must process every `Ready`, in order."""
+        state = self.state
+        if state.role is Role.LEADER:
+            replication.flush(state)
+        entries = state.log.unstable()
+        cut = state.log.take_truncation()
+        must_persist = bool(entries or state.incoming_snapshot or self._term_or_vote_changed() or cut >= 0)
+        committed = state.log.take_committed()
+        if not (state.outbox or must_persist or committed or state.read_states):
+            return None
+        outbox, state.outbox = state.outbox, []
+        read_states, state.read_states = state.read_states, []
+        ready = Ready(
+            messages=[x for x in outbox if not x.after_persist],
+            must_persist=must_persist,
+            hard_state=self._hard_state(),
+            snapshot=state.incoming_snapshot,
+            entries=entries,
+            replies=[x for x in outbox if x.after_persist and x.to != state.id],
+            to_self=[x for x in outbox if x.to == state.id],
+            committed=committed,
+            reads=read_states,
+            cut=cut,
+        )
+        state.incoming_snapshot = None
+        return ready
+
+    def mark_persisted(self, ready: Ready) -> None:
+        """Report that the writes requested by `ready` are durable."""
+        if ready.must_persist:
+            self._persisted_state = ready.hard_state
+        if ready.entries:
+            self.state.log.stable_to(ready.entries[-1].index, ready.entries[-1].term)
+        for message in ready.to_self:
+            self.step(message)
+        if self.state.role is Role.LEADER:
+            replication.maybe_commit(self.state)
+
+    # -- internals
+
+    def _hard_state(self) -> HardState:
+        return HardState(self.state.term, self.state.vote, self.state.log.commit)
+
+    def _term_or_vote_changed(self) -> bool:
+        return (self.state.term, self.state.vote) != (self._persisted_state.term, self._persisted_state.vote)
+
+    def _has_pending_config_change(self) -> bool:
+        log = self.state.log
+        return any(entry.kind is EntryKind.CONFIG for entry in log.slice(log.commit + 1, log.last + 1))
+
+    def _should_ignore_sender(self, message: m.Message) -> bool:
+        """Return whether to ignore a non-member's message, so that a removed member cannot disrupt an active leader.
+
+        Without an active leader, the message is accepted: this member may be new or have an outdated configuration.
+        """
+        state = self.state
+        known = (state.id, state.leader, *state.config.voters, *state.config.learners)
+        return message.sender not in known and election.has_leader_lease(state)
+
+    def _check_term(self, message: m.Message) -> bool:
+        """Advance to the message's term if necessary. Return False if the message is stale or must be ignored."""
+        if message.term > self.state.term:
+            return self._handle_higher_term(message)
+        if message.term < self.state.term:
+            self._handle_lower_term(message)
+            return False
+        return True
+
+    def _handle_higher_term(self, message: m.Message) -> bool:
+        state = self.state
+        if isinstance(message, m.PreVote | m.Vote):
+            forced = isinstance(message, m.Vote) and message.forced
+            if election.has_leader_lease(state) and not forced:
+                return False
+        future = isinstance(message, m.PreVote) or (
+            isinstance(message, m.VoteReply) and message.pre and message.granted
+        )
+        if not future:
+            leads = isinstance(message, m.Append | m.Heartbeat | m.InstallSnapshot)
+            state.become_follower(message.term, message.sender if leads else "")
+        return True
+
+    def _handle_lower_term(self, message: m.Message) -> None:
+        """Reject a stale message with the current term, which is how a deposed leader or a partitioned member learns it."""
+        state = self.state
+        if isinstance(message, m.Append | m.Heartbeat | m.InstallSnapshot):
+            state.send(m.AppendReply(state.id, message.sender, state.term, 0, rejected=True))
+        elif isinstance(message, m.PreVote):
+            state.send(m.VoteReply(state.id, message.sender, state.term, granted=False, pre=True))
+
+
+def _on_propose(state: State, message: m.Propose) -> None:
+    if state.role is Role.LEADER and not state.transferee:
+        state.append_entries((EntryKind.DATA, item) for item in message.data)
+
+
+_HANDLERS: dict[type, Callable[[State, Any], None]] = {
+    m.PreVote: election.on_pre_vote,
+    m.Vote: election.on_vote,
+    m.VoteReply: election.on_vote_reply,
+    m.TimeoutNow: election.on_timeout_now,
+    m.Append: replication.on_append,
+    m.AppendReply: replication.on_append_reply,
+    m.Heartbeat: replication.on_heartbeat,
+    m.HeartbeatReply: replication.on_heartbeat_reply,
+    m.InstallSnapshot: replication.on_snapshot,
+    m.Propose: _on_propose,
+    m.ReadRequest: reads.on_read_request,
+    m.ReadReply: reads.on_read_reply,
+}

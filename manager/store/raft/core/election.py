@@ -1,0 +1,113 @@
+"""Implements leader election: votes, the leader lease, pre-vote and leadership transfer (thesis sections 3, 4.2.3, 9.6 and 3.10)."""
+
+from __future__ import annotations
+
+from manager.store.raft.core.messages import Heartbeat, PreVote, TimeoutNow, Vote, VoteReply
+from manager.store.raft.core.state import Role, State
+
+
+def tick(state: State) -> None:
+    """Advance the timer of a follower or candidate, and campaign when the election timeout expires."""
+    state.elapsed += 1
+    if state.elapsed >= state.election_timeout:
+        state.reset_election_timer()
+        campaign(state)
+
+
+def on_disconnect(state: State, of: str) -> None:
+    """Expire a disconnected leader's lease and schedule an early election, staggered by rank to avoid split votes.
+
+    A new message from the leader resets the timer.
+    """
+    if state.role is Role.FOLLOWER and state.leader == of and state.id in state.config.voters:
+        rank = sorted(state.config.voters - {of}).index(state.id)
+        state.elapsed = state.settings.election
+        state.election_timeout = state.settings.election + 1 + 3 * rank
+
+
+def campaign(state: State) -> None:
+    """Start the pre-vote phase, which checks whether an election could be won."""
+    if state.id not in state.config.voters:
+        return
+    state.become_pre_candidate()
+    for peer in _other_voters(state):
+        state.send(PreVote(state.id, peer, state.term + 1, state.log.last, state.log.last_term))
+    _record_vote(state, state.id, granted=True)
+
+
+def _start_election(state: State, *, forced: bool = False) -> None:
+    state.become_candidate(forced=forced)
+    for peer in _other_voters(state):
+        state.send(Vote(state.id, peer, state.term, state.log.last, state.log.last_term, forced))
+    # Like any other vote, the candidate's own counts only once it is durable.
+    state.send(VoteReply(state.id, state.id, state.term, granted=True))
+
+
+def has_leader_lease(state: State) -> bool:
+    """Return whether the leader made contact within the minimum election timeout."""
+    return bool(state.leader) and state.elapsed < state.settings.election
+
+
+def on_pre_vote(state: State, message: PreVote) -> None:
+    granted = message.term > state.term and state.log.is_up_to_date(message.last_index, message.last_term)
+    # A rejection carries this member's term, so that a stale sender learns it.
+    term = message.term if granted else state.term
+    state.send(VoteReply(state.id, message.sender, term, granted, pre=True))
+
+
+def on_vote(state: State, message: Vote) -> None:
+    free = state.vote == message.sender or (not state.vote and not state.leader)
+    granted = free and state.log.is_up_to_date(message.last_index, message.last_term)
+    if granted:
+        state.vote = message.sender
+        state.reset_election_timer()
+    state.send(VoteReply(state.id, message.sender, state.term, granted))
+
+
+def on_vote_reply(state: State, message: VoteReply) -> None:
+    asking = Role.PRE_CANDIDATE if message.pre else Role.CANDIDATE
+    if state.role is not asking or (message.pre and message.granted and message.term != state.term + 1):
+        return
+    _record_vote(state, message.sender, granted=message.granted)
+
+
+def _record_vote(state: State, voter: str, *, granted: bool) -> None:
+    state.votes.setdefault(voter, granted)
+    if state.is_quorum(v for v, yes in state.votes.items() if yes):
+        if state.role is Role.PRE_CANDIDATE:
+            _start_election(state)
+        else:
+            state.become_leader()
+    elif state.is_quorum(v for v, yes in state.votes.items() if not yes):
+        state.become_follower(state.term, "")
+
+
+def broadcast_heartbeat(state: State) -> None:
+    """Send each follower a heartbeat with its commit index and the newest read that awaits confirmation."""
+    for peer, progress in state.progress.items():
+        commit = min(progress.match, state.log.commit)
+        state.send(Heartbeat(state.id, peer, state.term, commit, state.read_number))
+
+
+def start_transfer(state: State, to: str) -> bool:
+    """Transfer leadership to a voter once its log is complete, rejecting proposals until then. Return False if that is impossible."""
+    if state.role is not Role.LEADER or to == state.id or to not in state.config.voters:
+        return False
+    state.transferee = to
+    state.elapsed = 0
+    finish_transfer(state, to)
+    return True
+
+
+def finish_transfer(state: State, to: str) -> None:
+    if to == state.transferee and state.progress[to].match == state.log.last:
+        state.send(TimeoutNow(state.id, to, state.term))
+
+
+def on_timeout_now(state: State, message: TimeoutNow) -> None:
+    if state.role is Role.FOLLOWER and state.leader == message.sender and state.id in state.config.voters:
+        _start_election(state, forced=True)
+
+
+def _other_voters(state: State) -> list[str]:
+    return [peer for peer in state.peers if peer in state.config.voters]

@@ -1,0 +1,124 @@
+"""Defines the messages between Raft members. `term` is the sender's term, except in pre-votes, where it is the proposed term.
+
+A message marked `after_persist` depends on durable state, so it is sent only after its `Ready` has been written to disk.
+"""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+import msgspec
+
+from manager.store.raft.core.types import Entry, Snapshot
+
+
+class Base(msgspec.Struct, frozen=True, tag=True, array_like=True):
+    sender: str
+    to: str
+    term: int
+
+    after_persist: ClassVar[bool] = False
+
+
+class PreVote(Base, frozen=True):
+    """Polls for a vote without changing any state, so that a partitioned member cannot inflate the term."""
+
+    last_index: int
+    last_term: int
+
+
+class Vote(Base, frozen=True):
+    """Requests a vote. `forced` marks an election that the leader requested, which overrides its lease."""
+
+    last_index: int
+    last_term: int
+    forced: bool = False
+
+    after_persist = True
+
+
+class VoteReply(Base, frozen=True):
+    granted: bool
+    pre: bool = False
+
+    after_persist = True
+
+
+class Append(Base, frozen=True):
+    """Carries the entries that follow the entry at `index`, whose term is `log_term`."""
+
+    index: int
+    log_term: int
+    commit: int
+    entries: list[Entry] = []
+
+
+class AppendReply(Base, frozen=True):
+    """Confirms that the log matches up to `index`, or rejects the append after `index`.
+
+    After a rejection, the logs may still match at `hint`, where the sender's entry has `hint_term`.
+    """
+
+    index: int
+    rejected: bool = False
+    hint: int = 0
+    hint_term: int = 0
+
+    after_persist = True
+
+
+class Heartbeat(Base, frozen=True):
+    """Asserts leadership. `commit` never exceeds the receiver's match index, and `read` is the newest read that awaits confirmation."""
+
+    commit: int
+    read: int = 0
+
+
+class HeartbeatReply(Base, frozen=True):
+    read: int = 0
+
+    after_persist = True
+
+
+class InstallSnapshot(Base, frozen=True):
+    snapshot: Snapshot
+
+
+class TimeoutNow(Base, frozen=True):
+    """Instructs the target of a leadership transfer to start an election immediately."""
+
+
+class Propose(Base, frozen=True):
+    """Forwards a follower's proposals to the leader."""
+
+    data: list[bytes]
+
+
+class ReadRequest(Base, frozen=True):
+    """Requests a read index from the leader. `ticket` is the follower's request ID."""
+
+    ticket: int
+
+
+class ReadReply(Base, frozen=True):
+    ticket: int
+    index: int
+
+
+Message = (
+    PreVote
+    | Vote
+    | VoteReply
+    | Append
+    | AppendReply
+    | Heartbeat
+    | HeartbeatReply
+    | InstallSnapshot
+    | TimeoutNow
+    | Propose
+    | ReadRequest
+    | ReadReply
+)
+
+encode_message = msgspec.msgpack.Encoder().encode
+decode_message = msgspec.msgpack.Decoder(Message).decode

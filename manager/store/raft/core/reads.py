@@ -1,0 +1,64 @@
+"""Implements linearizable reads with ReadIndex (thesis section 6.4), which needs neither a log entry nor a clock.
+
+The leader records its commit index and then confirms its leadership with a quorum. A read is current once that index is applied.
+"""
+
+from __future__ import annotations
+
+from manager.store.raft.core import election
+from manager.store.raft.core.messages import ReadReply, ReadRequest
+from manager.store.raft.core.state import PendingRead, ReadState, Role, State
+
+
+def request_read_index(state: State, origin: str, ticket: int) -> bool:
+    """Request a read index. Return False if no leader is known."""
+    if state.role is Role.LEADER:
+        if state.log.term(state.log.commit) == state.term:
+            _start_read(state, origin, ticket)
+        else:
+            # A new leader does not know the commit index until it commits an entry in its term.
+            state.deferred_reads.append((origin, ticket))
+        return True
+    if state.leader and origin == state.id:
+        state.send(ReadRequest(state.id, state.leader, state.term, ticket))
+        return True
+    return False
+
+
+def start_deferred_reads(state: State) -> None:
+    early, state.deferred_reads = state.deferred_reads, []
+    for origin, ticket in early:
+        _start_read(state, origin, ticket)
+
+
+def _start_read(state: State, origin: str, ticket: int) -> None:
+    state.read_number += 1
+    state.pending_reads.append(PendingRead(state.read_number, state.log.commit, origin, ticket, {state.id}))
+    election.broadcast_heartbeat(state)
+    _complete_confirmed_reads(state)
+
+
+def record_read_ack(state: State, member: str, number: int) -> None:
+    """Record that `member` acknowledged a heartbeat covering all reads up to `number`."""
+    for pending in state.pending_reads:
+        if pending.number <= number:
+            pending.confirmed.add(member)
+    _complete_confirmed_reads(state)
+
+
+def _complete_confirmed_reads(state: State) -> None:
+    while state.pending_reads and state.is_quorum(state.pending_reads[0].confirmed):
+        done = state.pending_reads.pop(0)
+        if done.origin == state.id:
+            state.read_states.append(ReadState(done.ticket, done.index))
+        else:
+            state.send(ReadReply(state.id, done.origin, state.term, done.ticket, done.index))
+
+
+def on_read_request(state: State, message: ReadRequest) -> None:
+    if state.role is Role.LEADER:
+        request_read_index(state, message.sender, message.ticket)
+
+
+def on_read_reply(state: State, message: ReadReply) -> None:
+    state.read_states.append(ReadState(message.ticket, message.index))

@@ -1,0 +1,189 @@
+"""Implements the store's `Log` protocol with Raft."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+from random import Random
+
+from common.errors import Unavailable, leaf_exceptions
+from manager.store.log import Machine, not_leader_error
+from manager.store.raft.core import Config, Core, PersistedState, Role
+from manager.store.raft.membership import Member
+from manager.store.raft.node import RaftNode, RaftOptions
+from manager.store.raft.stats import RaftStats
+from manager.store.raft.storage import Storage
+from manager.store.raft.transport import NullTransport, Transport
+
+
+class RaftLog:
+    """Runs the Raft member with node ID `member`, which stores its data in `folder` and listens at `address`.
+
+    An empty directory bootstraps a single-member group or, with `joins`, waits to be added to a group. `force_new` makes this
+    manager the only member; the others must be permanently lost. The first of `keys` (32 bytes each) encrypts new files. The rest
+    decrypt older files until a snapshot replaces them.
+    """
+
+    votes = True
+
+    def __init__(
+        self,
+        folder: Path,
+        member: str,
+        *,
+        address: str = "",
+        joins: bool = False,
+        force_new: bool = False,
+        keys: Sequence[bytes] = (),
+        options: RaftOptions | None = None,
+        transport: Transport | None = None,
+    ) -> None:
+        self._folder = folder
+        self._member = member
+        self._address = address
+        self._joins = joins
+        self._force_new = force_new
+        self._keys = keys
+        self._options = options or RaftOptions()
+        self._transport = transport or NullTransport()
+        self._node: RaftNode | None = None
+        self._incarnation = ""
+
+    @asynccontextmanager
+    async def run(self, machine: Machine) -> AsyncIterator[None]:
+        storage = Storage(self._folder, self._keys)
+        try:
+            core = await self._load(storage, machine)
+            node = RaftNode(core, storage, machine, self._transport, self._options, (self._address, self._incarnation))
+            async with (
+                self._transport.run(self._incarnation, node.deliver, node.on_disconnect),
+                asyncio.TaskGroup() as group,
+            ):
+                group.create_task(node.run())
+                self._node = node
+                try:
+                    await self._elect_if_sole_voter(core, node)
+                    yield
+                finally:
+                    self._node = None
+                    await _stop_gracefully(core, node)
+        except BaseExceptionGroup as failures:
+            # Unwrap the group, so that the caller sees the body's original exception.
+            raise next(leaf_exceptions(failures)) from None
+        finally:
+            storage.close()
+
+    async def propose(self, data: bytes, *, leading: bool = False) -> int:
+        return await self._require_node().propose(data, leading=leading)
+
+    async def barrier(self) -> None:
+        await self._require_node().barrier()
+
+    def set_snapshot_policy(self, every: int, older: int) -> None:
+        """Take a snapshot every `every` entries, and retain `older` snapshots in addition to the newest."""
+        self._require_node().set_snapshot_policy(every, older)
+
+    def force_compaction(self) -> None:
+        """Replace all entries with a snapshot now, so that entries about deleted objects are never replayed."""
+        self._require_node().force_compaction()
+
+    def is_leader(self) -> bool:
+        return self._node is not None and self._node.is_leader()
+
+    def term(self) -> int:
+        return self._node.term() if self._node is not None else 0
+
+    async def confirm_leadership(self) -> int:
+        """Confirm leadership with a barrier. It needs a quorum, so no other leader can have been elected before it started."""
+        term = self.term()
+        await self.barrier()
+        if not term or self.term() != term:
+            raise not_leader_error()
+        return term
+
+    async def wait_for_leadership(self, wanted: bool) -> None:
+        await self._require_node().wait_for_leadership(wanted)
+
+    # -- membership
+
+    @property
+    def incarnation(self) -> str:
+        """Return the ID of this member's data directory, which lets `add` detect a lost disk."""
+        return self._incarnation
+
+    @property
+    def leader(self) -> str:
+        """Return the leader's ID, or "" if it is unknown."""
+        return self._require_node().stats().leader
+
+    def stats(self) -> RaftStats:
+        return self._require_node().stats()
+
+    def members(self) -> list[Member]:
+        """Return the members of the latest committed configuration, including learners."""
+        return self._require_node().membership.members()
+
+    async def wait_until_joined(self, address: str = "") -> None:
+        """Wait until this member is a voter and, if `address` is given, is registered at that address."""
+        await self._require_node().wait_until_joined(address)
+
+    async def add(self, id: str, address: str, incarnation: str = "") -> None:
+        """Add `id` as a learner, promote it once it has caught up, and return when it is a voter. Leader only; idempotent.
+
+        A member with a different `incarnation` has lost its disk and is removed first. Raises Conflict if that removal would lose
+        the quorum, and Unavailable if this member is not the leader or the new member does not respond.
+        """
+        await self._require_node().membership.add(id, address, incarnation)
+
+    async def remove(self, id: str) -> None:
+        """Remove `id` from the group. Leader only; idempotent.
+
+        Raises Conflict if it is the last voter or too few others are reachable. Raises Unavailable if this member is not the
+        leader, which includes the case that it removes itself and therefore transfers leadership.
+        """
+        await self._require_node().membership.remove(id)
+
+    async def transfer_leadership(self) -> None:
+        """Transfer leadership to another member. Raises Unavailable if none takes over."""
+        await self._require_node().membership.transfer_leadership()
+
+    # -- internals
+
+    async def _load(self, storage: Storage, machine: Machine) -> Core:
+        durable = await asyncio.to_thread(self._read_storage, storage)
+        if durable.snapshot.index:
+            machine.restore(durable.snapshot.index, durable.snapshot.data)
+        return Core(self._member, durable, Random(), self._options.core)
+
+    def _read_storage(self, storage: Storage) -> PersistedState:
+        self._incarnation = storage.open()
+        alone = Config(frozenset([self._member]), incarnations={self._member: self._incarnation})
+        durable = storage.load(Config() if self._joins else alone)
+        if self._force_new:
+            durable = storage.force_new_cluster(durable, self._member, self._address)
+            self._incarnation = storage.incarnation
+        return durable
+
+    async def _elect_if_sole_voter(self, core: Core, node: RaftNode) -> None:
+        """Elect a sole voter immediately, so that the log opens with every acknowledged entry applied."""
+        if core.state.config.voters == {self._member}:
+            core.campaign()
+            await node.wait_for_leadership(True)
+
+    def _require_node(self) -> RaftNode:
+        if self._node is None:
+            raise Unavailable("the log is closed: no change can be committed")
+        return self._node
+
+
+async def _stop_gracefully(core: Core, node: RaftNode) -> None:
+    """Stop the node, transferring leadership first so that the others need not wait for an election timeout."""
+    try:
+        if core.state.role is Role.LEADER and len(core.state.config.voters) > 1:
+            await node.membership.transfer_leadership()
+    except Unavailable:
+        pass  # the others will hold an election
+    finally:
+        node.stop()

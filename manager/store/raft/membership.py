@@ -1,0 +1,247 @@
+"""Adds, promotes and removes Raft members on the leader, one configuration change at a time.
+
+The core validates each single change. This module turns a request such as "make this manager a voter" into the necessary sequence
+of changes. Requests are idempotent and do not block proposals.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+import msgspec
+
+from common.errors import Conflict, Unavailable
+from manager.store.raft.core import Config, Core, Role
+from manager.store.raft.pulse import Pulse
+
+replace = msgspec.structs.replace
+ConfigStep = Callable[[Config], Config | None]  # returns the next config, the same one to wait, or None when done
+
+
+class Member(msgspec.Struct, frozen=True):
+    """Describes one manager in the group. `reachable` means that it sent a message within the last election timeout.
+
+    Only the leader receives messages from all members; a follower receives them only from the leader.
+    """
+
+    id: str
+    address: str
+    voter: bool
+    leader: bool
+    reachable: bool
+
+
+class ContactTracker:
+    """Tracks the last contact with each member, in ticks."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self._last_contact: dict[str, int] = {}
+        self.now = 0
+        self.leader_since = 0
+
+    def record_contact(self, id: str) -> None:
+        self._last_contact[id] = self.now
+
+    def is_warmed_up(self) -> bool:
+        """Return whether this member has been the leader long enough for every live member to have made contact."""
+        return self.now - self.leader_since > self._core.state.settings.election
+
+    def is_reachable(self, id: str) -> bool:
+        state = self._core.state
+        limit = self.now - state.settings.election
+        return id == state.id or self._last_contact.get(id, limit) > limit
+
+
+class RaftMembership:
+    """Carries out membership requests, which fail after `patience` ticks without progress.
+
+    `busy` reports whether a member is receiving a snapshot. `turned` fires after each iteration of the driver, `wake` triggers an
+    iteration, and `barrier` is the log's read barrier.
+    """
+
+    def __init__(
+        self,
+        core: Core,
+        hearing: ContactTracker,
+        turned: Pulse,
+        patience: int,
+        wake: Callable[[], None],
+        busy: Callable[[str], bool],
+        barrier: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._core = core
+        self._contacts = hearing
+        self._iteration_done = turned
+        self._stall_timeout = patience
+        self._wake = wake
+        self._is_receiving_snapshot = busy
+        self._barrier = barrier
+
+    def members(self) -> list[Member]:
+        state = self._core.state
+        config = state.config
+        return [
+            Member(
+                id,
+                config.addresses.get(id, ""),
+                voter=id in config.voters,
+                leader=id == state.leader,
+                reachable=self._contacts.is_reachable(id),
+            )
+            for id in config.members
+        ]
+
+    async def wait_until_joined(self, address: str) -> None:
+        """See `RaftLog.wait_until_joined`."""
+        state = self._core.state
+        while state.id not in state.config.voters or address not in ("", state.config.addresses.get(state.id)):
+            await self._iteration_done.wait()
+
+    async def add(self, id: str, address: str, incarnation: str) -> None:
+        """See RaftLog.add."""
+        catching_up = LearnerCatchUp(self._core, id, self._contacts)
+
+        def step(config: Config) -> Config | None:
+            if id in config.members and incarnation and config.incarnations.get(id, "") != incarnation:
+                return self._remove_if_safe(config, id)
+            return _next_promotion_step(config, id, address, incarnation, catching_up)
+
+        await self._converge(
+            step, id, f"the manager {id} at {address} does not receive the log: check the connection between both"
+        )
+
+    async def remove(self, id: str) -> None:
+        """See RaftLog.remove."""
+        term = self._require_leader()
+        if id == self._core.state.id:
+            while not self._can_remove(self._core.state.config, id):
+                await self._iteration_done.wait()
+            await self.transfer_leadership()
+            raise Unavailable("this manager led, and has handed over: the new leader can remove it", ("node", id))
+
+        def step(config: Config) -> Config | None:
+            return self._remove_if_safe(config, id) if id in config.members else None
+
+        await self._converge(step, id, f"no quorum of managers agrees to the removal of {id}", term)
+
+    async def transfer_leadership(self) -> None:
+        """Transfer leadership to the most up-to-date reachable voter. Raises Unavailable if none takes over."""
+        state = self._core.state
+        term = self._require_leader()
+        others = [peer for peer in state.progress if peer in state.config.voters and self._contacts.is_reachable(peer)]
+        best = max(others, key=lambda peer: state.progress[peer].match, default="")
+        if not self._core.transfer_leadership(best):
+            raise Unavailable("there is no other manager that could lead")
+        self._wake()
+        # Wait until this term ends or the transfer is abandoned.
+        while state.role is Role.LEADER and state.term == term and state.transferee:
+            await self._iteration_done.wait()
+        if state.role is Role.LEADER and state.term == term:
+            raise Unavailable(f"the manager {best} did not take over in time")
+
+    def register_self(self, address: str, incarnation: str) -> None:
+        """Record the leader's own address and incarnation in the configuration, if they are missing or outdated."""
+        config, id = self._core.state.config, self._core.state.id
+        known = config.addresses.get(id, ""), config.incarnations.get(id, "")
+        wanted = address or known[0], incarnation or known[1]
+        if known != wanted and id in config.voters:
+            self._core.change_config(_with_address(config, id, *wanted))
+
+    async def _converge(self, step: ConfigStep, id: str, stalled: str, term: int = 0) -> None:
+        term = self._require_leader(term)
+        progress, since = self._progress(id), self._contacts.now
+        before = self._core.state.config
+        while (wanted := step(self._core.state.config)) is not None:
+            if wanted != self._core.state.config and self._core.change_config(wanted):
+                self._wake()
+            await self._iteration_done.wait()
+            self._require_leader(term)
+            if self._progress(id) != progress or self._is_receiving_snapshot(id):
+                progress, since = self._progress(id), self._contacts.now
+            elif self._contacts.now - since > self._stall_timeout:
+                raise Unavailable(stalled, ("node", id))
+        if self._core.state.config is not before:
+            # Members use the configuration that they know is committed, so a quorum must learn of it before this leader can fail safely.
+            await self._barrier()
+
+    def _require_leader(self, term: int = 0) -> int:
+        """Return the current term. Raises Unavailable unless this member is the leader in `term` (0 for any term)."""
+        state = self._core.state
+        if state.role is not Role.LEADER or term not in (0, state.term):
+            raise Unavailable("this manager does not lead: only the leader can add and remove managers")
+        return state.term
+
+    def _progress(self, id: str) -> tuple[Config, int]:
+        progress = self._core.state.progress.get(id)
+        return self._core.state.config, progress.match if progress else 0
+
+    def _remove_if_safe(self, config: Config, id: str) -> Config:
+        return without_member(config, id) if self._can_remove(config, id) else config
+
+    def _can_remove(self, config: Config, id: str) -> bool:
+        """Return whether a quorum remains without `id`, or False if a new leader cannot know yet. Raises Conflict if it would be lost."""
+        left = config.voters - {id}
+        if id not in config.voters:
+            return True
+        if not left:
+            raise Conflict(f"{id} is the last manager: remove the cluster by `swarm leave --force`", ("node", id))
+        alive = [voter for voter in left if self._contacts.is_reachable(voter)]
+        if len(alive) <= len(left) // 2 and self._contacts.is_warmed_up():
+            raise Conflict(
+                f"removing the manager {id} would lose the quorum: of the {len(left)} managers left only {len(alive)} "
+                "answer, bring others back or add new ones first",
+                ("node", id),
+            )
+        return len(alive) > len(left) // 2
+
+
+class LearnerCatchUp:
+    """Decides when a learner can be promoted (thesis section 4.2.1).
+
+    A round lasts until the learner has every entry that the leader had at its start. The learner is ready once a round takes less
+    than an election timeout.
+    """
+
+    def __init__(self, core: Core, id: str, hearing: ContactTracker) -> None:
+        self._state = core.state
+        self._id = id
+        self._contacts = hearing
+        self._start_round()
+
+    def _start_round(self) -> None:
+        self._target = self._state.log.last
+        self._round_start = self._contacts.now
+
+    def is_caught_up(self) -> bool:
+        progress = self._state.progress.get(self._id)
+        if progress is None or progress.match < self._target:
+            return False
+        quick = self._contacts.now - self._round_start < self._state.settings.election
+        self._start_round()
+        return quick
+
+
+def without_member(config: Config, id: str) -> Config:
+    others = {key: value for key, value in config.addresses.items() if key != id}
+    incarnations = {key: value for key, value in config.incarnations.items() if key != id}
+    return Config(config.voters - {id}, config.learners - {id}, others, incarnations)
+
+
+def _with_address(config: Config, id: str, address: str, incarnation: str) -> Config:
+    incarnations = config.incarnations | {id: incarnation} if incarnation else config.incarnations
+    return replace(config, addresses=config.addresses | {id: address}, incarnations=incarnations)
+
+
+def _next_promotion_step(
+    config: Config, id: str, address: str, incarnation: str, catching_up: LearnerCatchUp
+) -> Config | None:
+    if id not in config.members:
+        return replace(_with_address(config, id, address, incarnation), learners=config.learners | {id})
+    if config.addresses.get(id, "") != address:
+        return _with_address(config, id, address, incarnation)
+    if id in config.voters:
+        return None
+    if not catching_up.is_caught_up():
+        return config
+    return replace(config, voters=config.voters | {id}, learners=config.learners - {id})

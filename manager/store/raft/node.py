@@ -1,0 +1,287 @@
+"""Drives the Raft core: connects it to the clock, the disk, the transport and the state machine, and processes each `Ready` in order.
+
+All pending work is batched into one `Ready`, which costs one write and one fdatasync in a background thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+
+import msgspec
+
+from common.errors import NoSpace, Unavailable
+from manager.store.log import Machine, not_leader_error, wait_for_condition
+from manager.store.raft.compactor import Compactor
+from manager.store.raft.core import Config, Core, Entry, EntryKind, InstallSnapshot, Message, Ready, Role, Settings
+from manager.store.raft.membership import ContactTracker, RaftMembership
+from manager.store.raft.pulse import Pulse
+from manager.store.raft.snapshot_sender import SnapshotSender
+from manager.store.raft.stats import RaftStats
+from manager.store.raft.storage import Storage
+from manager.store.raft.transport import Transport
+from manager.store.raft.waiters import PendingProposals, PendingReads, split_into_batches, strip_proposal_header
+
+NO_LEADER_MESSAGE = (
+    "The swarm does not have a leader. It's possible that too few managers are online. "
+    "Make sure more than half of the managers are online."
+)
+
+
+class RaftOptions(msgspec.Struct, frozen=True):
+    """Configures the driver.
+
+    `tick` is in seconds, and `patience` is the number of ticks that a proposal waits for a quorum. A snapshot is taken every
+    `snapshot_every` entries, and `keep` entries stay in memory for slow followers. `observe` receives each commit's duration in
+    seconds.
+    """
+
+    tick: float = 0.1
+    patience: int = 100
+    snapshot_every: int = 10_000
+    keep: int = 500
+    core: Settings = Settings()
+    observe: Callable[[float], None] = lambda seconds: None
+
+
+class RaftNode:
+    """Runs one Raft member until `stop` is called. `own` is its address and incarnation."""
+
+    def __init__(
+        self,
+        core: Core,
+        storage: Storage,
+        machine: Machine,
+        transport: Transport,
+        options: RaftOptions,
+        own: tuple[str, str] = ("", ""),
+    ) -> None:
+        self._core = core
+        self._storage = storage
+        self._machine = machine
+        self._transport = transport
+        self._options = options
+        self._address_and_incarnation = own
+        self._disk = ThreadPoolExecutor(1, thread_name_prefix="raft-disk")
+        self._compactor = Compactor(core, storage, machine, self._disk, options.snapshot_every, options.keep)
+        self._wake = asyncio.Event()
+        self._stopping = False
+        self._failure: AssertionError | None = None
+        self._applied = core.state.log.delivered
+        self._proposals = PendingProposals(options.observe)
+        self._barriers = PendingReads()
+        self._leader = ""
+        self._leader_term = 0  # the term in which `is_leader` became true
+        self._is_leading, self._is_following = asyncio.Event(), asyncio.Event()
+        self._is_following.set()
+        self._config = Config()
+        self._iteration_done = Pulse()
+        self._contacts = ContactTracker(core)
+        self._snapshot_sender = SnapshotSender(core, storage, transport, self._wake.set)
+        self.membership = RaftMembership(
+            core,
+            self._contacts,
+            self._iteration_done,
+            options.patience,
+            self._wake.set,
+            self._snapshot_sender.is_sending_to,
+            self.barrier,
+        )
+
+    # -- public interface
+
+    async def propose(self, data: bytes, *, leading: bool = False) -> int:
+        """See Log.propose."""
+        if leading and not self.is_leader():
+            raise not_leader_error()
+        deadline = self._contacts.now + self._options.patience
+        future = self._proposals.add(data, deadline, self._leader_term if leading else 0)
+        self._wake.set()
+        return await future
+
+    async def barrier(self) -> None:
+        """See Log.barrier."""
+        future = self._barriers.add()
+        self._wake.set()
+        try:
+            async with asyncio.timeout(self._options.patience * self._options.tick):
+                await future
+        except TimeoutError:
+            raise Unavailable(NO_LEADER_MESSAGE) from None
+
+    def set_snapshot_policy(self, every: int, older: int) -> None:
+        """See `RaftLog.set_snapshot_policy`."""
+        self._compactor.every = every
+        self._storage.set_snapshot_retention(older)
+
+    def force_compaction(self) -> None:
+        """See `RaftLog.force_compaction`."""
+        self._compactor.force_snapshot = True
+        self._wake.set()
+
+    def deliver(self, message: Message) -> None:
+        """Process a message from a peer."""
+        if message.to == self._core.state.id:
+            self._contacts.record_contact(message.sender)
+            try:
+                self._core.step(message)
+            except AssertionError as failure:
+                self._failure = failure  # raise it in the driver, not in the transport
+            self._wake.set()
+
+    def on_disconnect(self, id: str) -> None:
+        self._core.report_disconnect(id)
+
+    def is_leader(self) -> bool:
+        return self._is_leading.is_set()
+
+    def term(self) -> int:
+        return self._leader_term if self.is_leader() else 0
+
+    async def wait_for_leadership(self, wanted: bool) -> None:
+        await wait_for_condition(self._is_leading if wanted else self._is_following, lambda: self.is_leader() is wanted)
+
+    async def wait_until_joined(self, address: str) -> None:
+        """See `RaftLog.wait_until_joined`."""
+        await self.membership.wait_until_joined(address)
+
+    def stats(self) -> RaftStats:
+        state = self._core.state
+        return RaftStats(
+            leader=state.leader,
+            leads=state.role is Role.LEADER,
+            term=state.term,
+            commit=state.log.commit,
+            applied=self._applied,
+            last=state.log.last,
+            snapshot=state.log.snapshot.index,
+            waiting=self._proposals.count,
+            log_bytes=self._storage.log_bytes,
+            snapshot_bytes=self._storage.snapshot_bytes,
+        )
+
+    def stop(self) -> None:
+        self._stopping = True
+        self._wake.set()
+
+    # -- the driver
+
+    async def run(self) -> None:
+        """Process Readys until `stop` is called. Raises disk errors other than a full disk."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                ticker = group.create_task(self._tick())
+                while not self._stopping:
+                    await self._run_iteration(group)
+                ticker.cancel()
+                self._snapshot_sender.stop()
+        finally:
+            self._disk.shutdown()
+            self._proposals.fail(Unavailable("the log is closed: no change can be committed"))
+            self._barriers.fail(Unavailable("the log is closed: it cannot tell what is committed"))
+            self._iteration_done.close(Unavailable("the log is closed: its members cannot be changed"))
+
+    async def _run_iteration(self, group: asyncio.TaskGroup) -> None:
+        self._wake.clear()
+        if self._failure is not None:
+            raise self._failure
+        self._submit_pending()
+        self._sync_members()
+        ready = self._core.ready()
+        if ready is not None:
+            await self._process_ready(ready, group)
+        self._update_leadership()
+        await self._compactor.advance(group, self._applied, self._contacts.now, self._wake)
+        self._iteration_done.notify_all()
+        if ready is None:
+            await self._wake.wait()
+
+    async def _tick(self) -> None:
+        while True:
+            await asyncio.sleep(self._options.tick)
+            self._contacts.now += 1
+            self._core.tick()
+            self._snapshot_sender.tick()
+            self._proposals.expire(self._contacts.now)
+            if self._contacts.now % self._options.core.election == 0:
+                self._barriers.retry()
+            self._wake.set()
+
+    def _submit_pending(self) -> None:
+        """Pass queued proposals and read requests to the core."""
+        state = self._core.state
+        self._proposals.fence(state.term if state.role is Role.LEADER else 0)
+        if (queued := self._proposals.queued()) and all(
+            self._core.propose(some) >= 0 for some in split_into_batches(queued)
+        ):
+            self._proposals.mark_submitted()
+        if state.leader and (ticket := self._barriers.issue_ticket()):
+            self._core.read(ticket)
+
+    async def _process_ready(self, ready: Ready, group: asyncio.TaskGroup) -> None:
+        for message in ready.messages:
+            if isinstance(message, InstallSnapshot):
+                self._snapshot_sender.start(group, message)
+            else:
+                self._transport.send(message)
+        if ready.must_persist:
+            await asyncio.sleep(0)  # flush messages first, so that followers write in parallel
+            if not await self._persist(ready):
+                return
+        if ready.snapshot is not None:
+            self._machine.restore(ready.snapshot.index, ready.snapshot.data)
+            self._applied = ready.snapshot.index
+        self._core.mark_persisted(ready)
+        for message in ready.replies:
+            self._transport.send(message)
+        if ready.replies:
+            await asyncio.sleep(0)  # flush replies first, since a peer is waiting
+        for entry in ready.committed:
+            self._apply(entry)
+        for read in ready.reads:
+            self._barriers.on_read_index(read.ticket, read.index)
+        self._barriers.on_applied(self._applied)
+
+    async def _persist(self, ready: Ready) -> bool:
+        """Write `ready` to disk. A full disk fails pending proposals, and the write is retried. Return False if the node stops first."""
+        while not self._stopping:
+            try:
+                await asyncio.get_running_loop().run_in_executor(self._disk, self._storage.save, ready)
+            except NoSpace as error:
+                self._proposals.fail(error)
+                await asyncio.sleep(self._options.tick)
+            else:
+                return True
+        return False
+
+    def _apply(self, entry: Entry) -> None:
+        if entry.kind is EntryKind.DATA:
+            error = self._machine.apply(entry.index, strip_proposal_header(entry.data))
+            self._proposals.resolve(entry.data, entry.index, error)
+        self._applied = entry.index
+
+    def _update_leadership(self) -> None:
+        state = self._core.state
+        if state.leader != self._leader:
+            if self._leader:
+                lost = Unavailable("the leading manager changed; the change may still commit")
+                self._proposals.fail(lost, offered=True)
+                self._barriers.retry()
+            self._leader = state.leader
+        # Report leadership only once all earlier commits are applied, so that control loops never start on a stale view.
+        if state.role is Role.LEADER and self._applied >= state.first_index:
+            if self._leader_term != state.term:
+                self._leader_term, self._contacts.leader_since = state.term, self._contacts.now
+            self._is_following.clear()
+            self._is_leading.set()
+        else:
+            self._is_leading.clear()
+            self._is_following.set()
+
+    def _sync_members(self) -> None:
+        if self._core.state.config is not self._config:
+            self._config = self._core.state.config
+            self._transport.update_members(self._config)
+        if self.is_leader():
+            self.membership.register_self(*self._address_and_incarnation)

@@ -1,0 +1,275 @@
+"""Implements a member's Raft transport: outbound connections to its peers, and the endpoints that accept theirs."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import aiohttp
+import msgspec
+import structlog
+from aiohttp import web
+
+from common.api import http
+from common.errors import Conflict, Forbidden, InvalidArgument, ShoalError, Unavailable
+from common.identity.client import ManagerClient, RequestTimeout
+from manager.store.raft.core import Config, InstallSnapshot, Message
+from manager.store.raft.peers.connection import CONNECT_TIMEOUT, CONNECTION_ERRORS, PeerConnection
+from manager.store.raft.peers.wire import (
+    MAX_FRAME_BYTES,
+    MIN_PROTOCOL_VERSION,
+    PROTOCOL_VERSION,
+    SNAPSHOT_PATH,
+    STREAM_PATH,
+    Hello,
+    SnapshotHead,
+    Welcome,
+    decode_head,
+    decode_hello,
+    encode,
+    unpack_frame,
+)
+
+SNAPSHOT_STALL_TIMEOUT = 30.0  # seconds without progress
+PING_INTERVAL = 5.0  # seconds of inactivity before a ping
+CLOSE_TIMEOUT = 1.0  # seconds for the peer to close its end
+TCP_USER_TIMEOUT_MS = 3000  # how long sent data may stay unacknowledged
+CLOSE_CODE_REFUSED = 4403
+
+replace = msgspec.structs.replace
+log = structlog.get_logger()
+
+
+class TransportRuntime(msgspec.Struct, frozen=True):
+    """Holds the resources that exist only while the transport is running."""
+
+    incarnation: str
+    deliver: Callable[[Message], None]
+    lost: Callable[[str], None]
+    client: ManagerClient
+    group: asyncio.TaskGroup
+
+
+class TransportStats(msgspec.Struct):
+    """Counts messages. `unknown` had an unknown type, `refused` includes rejected streams, and `dropped` were discarded from a queue."""
+
+    unknown: int = 0
+    refused: int = 0
+    dropped: int = 0
+    sent: int = 0
+    received: int = 0
+
+
+class Peers:
+    """Implements `Transport`. `context` returns the client TLS context, and `identify` returns a request's sender from its certificate."""
+
+    def __init__(
+        self,
+        member: str,
+        address: str,
+        *,
+        context: Callable[[], ssl.SSLContext],
+        identify: Callable[[web.Request], str | None],
+    ) -> None:
+        self._member = member
+        self._address = address
+        self._context = context
+        self._identify = identify
+        self._runtime: TransportRuntime | None = None
+        self._connections: dict[str, tuple[PeerConnection, asyncio.Task[None]]] = {}
+        self._endpoints: dict[str, tuple[str, str]] = {}  # member → latest (address, incarnation)
+        self._config = Config()
+        self._streams: dict[web.WebSocketResponse, str] = {}  # inbound stream → sender
+        self._refusals: dict[str, str] = {}  # sender → last rejection reason
+        self._stats = TransportStats()
+
+    def routes(self) -> list[web.RouteDef]:
+        return [web.get(STREAM_PATH, self._handle_stream), web.post(SNAPSHOT_PATH, self._handle_snapshot)]
+
+    @property
+    def stats(self) -> TransportStats:
+        return replace(
+            self._stats, dropped=self._stats.dropped + sum(line.dropped for line, _ in self._connections.values())
+        )
+
+    # -- Transport
+
+    @asynccontextmanager
+    async def run(
+        self, incarnation: str, deliver: Callable[[Message], None], lost: Callable[[str], None]
+    ) -> AsyncIterator[None]:
+        async with ManagerClient(self._context, _create_socket) as client, asyncio.TaskGroup() as group:
+            self._runtime = TransportRuntime(incarnation, deliver, lost, client, group)
+            try:
+                yield
+            finally:
+                self._runtime = None
+                for id in list(self._connections):
+                    self._close_connection(id)
+                for stream in list(self._streams):
+                    await stream.close()
+
+    def update_members(self, config: Config) -> None:
+        heard = set(self._streams.values())
+        for id in config.members:
+            place = _configured_endpoint(config, id)
+            # A connected peer's handshake takes precedence, because a member that is catching up replays outdated configurations.
+            if place != _configured_endpoint(self._config, id) and id not in heard:
+                self._endpoints[id] = place
+        gone = set(self._config.members) - set(config.members)
+        for stream in [stream for stream, sender in self._streams.items() if sender in gone]:
+            self._require_runtime().group.create_task(_close(stream))
+        self._config = config
+        for id in self._connections.keys() - set(config.members):
+            self._close_connection(id)
+
+    def send(self, message: Message) -> None:
+        line, _ = self._connections.get(message.to) or self._open_connection(message.to)
+        line.send(message)
+        self._stats.sent += 1
+
+    async def send_snapshot(self, message: InstallSnapshot, data: Iterator[bytes]) -> None:
+        life, (address, hello) = self._require_runtime(), self._build_handshake(message.to)
+        head = encode(SnapshotHead(hello, message))
+
+        async def body() -> AsyncIterator[bytes]:
+            yield len(head).to_bytes(4, "big") + head
+            while (piece := await asyncio.to_thread(next, data, None)) is not None:
+                limit.reschedule(asyncio.get_running_loop().time() + SNAPSHOT_STALL_TIMEOUT)
+                yield piece
+
+        try:
+            async with asyncio.timeout(SNAPSHOT_STALL_TIMEOUT) as limit:
+                async with life.client.request(
+                    "POST", address, SNAPSHOT_PATH, RequestTimeout(None, CONNECT_TIMEOUT), data=body()
+                ) as response:
+                    if response.status != 200:
+                        raise Unavailable(f"{message.to} at {address} takes no snapshot: {await response.text()}")
+        except CONNECTION_ERRORS as error:
+            raise Unavailable(f"the snapshot did not reach {message.to} at {address}: {error}") from error
+
+    # -- outbound connections
+
+    def _open_connection(self, id: str) -> tuple[PeerConnection, asyncio.Task[None]]:
+        life = self._require_runtime()
+        line = PeerConnection(life.client, lambda: self._build_handshake(id))
+        self._connections[id] = line, life.group.create_task(line.run(), name=f"raft line to {id}")
+        return self._connections[id]
+
+    def _close_connection(self, id: str) -> None:
+        line, task = self._connections.pop(id)
+        task.cancel()
+        self._stats.dropped += line.dropped
+
+    def _build_handshake(self, id: str) -> tuple[str, Hello]:
+        address, incarnation = self._endpoints.get(id, ("", ""))
+        own = self._runtime.incarnation if self._runtime else ""
+        return address, Hello(self._member, own, self._address, id, incarnation)
+
+    def _require_runtime(self) -> TransportRuntime:
+        if self._runtime is None:
+            raise Unavailable(f"the manager {self._member} is starting or stopping: try again in a moment")
+        return self._runtime
+
+    # -- endpoints
+
+    async def _handle_stream(self, request: web.Request) -> web.WebSocketResponse:
+        life = self._require_runtime()
+        stream = web.WebSocketResponse(
+            timeout=CLOSE_TIMEOUT, compress=False, heartbeat=PING_INTERVAL, max_msg_size=MAX_FRAME_BYTES
+        )
+        await stream.prepare(request)
+        self._streams[stream] = ""
+        try:
+            hello = await self._accept_handshake(request, stream)
+            self._streams[stream] = hello.sender
+            async for frame in stream:
+                if frame.type is not aiohttp.WSMsgType.BINARY:
+                    break
+                self._deliver_frame(life, hello, frame.data)
+        except (ShoalError, msgspec.MsgspecError, TypeError) as error:
+            self._record_refusal(self._identify(request) or "", str(error))
+            await stream.close(code=CLOSE_CODE_REFUSED, message=str(error).encode()[:120])
+        except TimeoutError:
+            await stream.close()
+        finally:
+            self._on_stream_closed(stream)
+        return stream
+
+    def _on_stream_closed(self, stream: web.WebSocketResponse) -> None:
+        sender = self._streams.pop(stream)
+        if self._runtime is not None and sender and sender not in self._streams.values():
+            self._runtime.lost(sender)
+            if (place := _configured_endpoint(self._config, sender))[0]:
+                self._endpoints[sender] = place
+
+    def _record_refusal(self, sender: str, reason: str) -> None:
+        self._stats.refused += 1
+        if self._refusals.get(sender) != reason:
+            self._refusals[sender] = reason
+            log.warning("a manager's messages are refused", sender=sender, reason=reason)
+
+    async def _accept_handshake(self, request: web.Request, stream: web.WebSocketResponse) -> Hello:
+        async with asyncio.timeout(CONNECT_TIMEOUT):
+            hello = decode_hello(await stream.receive_bytes())
+        self._verify_hello(request, hello)
+        await stream.send_bytes(encode(Welcome(min(PROTOCOL_VERSION, hello.protocol))))
+        return hello
+
+    def _deliver_frame(self, life: TransportRuntime, hello: Hello, frame: bytes) -> None:
+        messages, unknown = unpack_frame(frame)
+        self._stats.unknown += unknown
+        self._stats.received += len(messages)
+        for message in messages:
+            if message.sender != hello.sender:
+                raise Forbidden(f"{hello.sender} sends messages in the name of {message.sender}")
+            life.deliver(message)
+
+    async def _handle_snapshot(self, request: web.Request) -> web.Response:
+        life = self._require_runtime()
+        size = int.from_bytes(await request.content.readexactly(4), "big")
+        if size > MAX_FRAME_BYTES:
+            raise InvalidArgument(f"{size} bytes are too many for the head of a snapshot")
+        head = decode_head(await request.content.readexactly(size))
+        self._verify_hello(request, head.hello)
+        if head.message.sender != head.hello.sender:
+            raise Forbidden(f"{head.hello.sender} sends a snapshot in the name of {head.message.sender}")
+        data = bytearray()
+        async for piece in request.content.iter_any():
+            data += piece
+        life.deliver(replace(head.message, snapshot=replace(head.message.snapshot, data=bytes(data))))
+        return http.json_response({})
+
+    def _verify_hello(self, request: web.Request, hello: Hello) -> None:
+        """Verify the sender's identity, the addressed member and incarnation, and the protocol. Then record the sender's address."""
+        life = self._require_runtime()
+        if self._identify(request) != hello.sender:
+            raise Forbidden(f"the certificate is not that of {hello.sender}")
+        if (hello.to, hello.to_incarnation) != (self._member, life.incarnation):
+            raise Conflict(f"{hello.to} in the life {hello.to_incarnation!r} is not here: this is {self._member}")
+        if hello.protocol < MIN_PROTOCOL_VERSION or hello.oldest > PROTOCOL_VERSION:
+            raise Conflict(f"{hello.sender} speaks no Raft protocol that {self._member} knows: upgrade step by step")
+        if hello.address:
+            self._endpoints[hello.sender] = hello.address, hello.incarnation
+        if hello.sender in self._connections:
+            self._connections[hello.sender][0].retry_now()
+
+
+def _configured_endpoint(config: Config, id: str) -> tuple[str, str]:
+    return config.addresses.get(id, ""), config.incarnations.get(id, "")
+
+
+async def _close(stream: web.WebSocketResponse) -> None:
+    await stream.close()
+
+
+def _create_socket(info: Any) -> socket.socket:
+    """Create a socket that fails soon after the peer's machine goes down, which triggers a reconnect."""
+    family, kind, protocol, _, _ = info
+    made = socket.socket(family, kind, protocol)
+    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, TCP_USER_TIMEOUT_MS)
+    return made

@@ -1,0 +1,85 @@
+"""Seeds a Raft log with the state of another log, after a migration or a restore.
+
+Every manager independently writes the same snapshot and initial configuration. Incarnations are derived from the migration token,
+so each member knows the others' in advance. A disk that is lost later gets a new incarnation as usual.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import shutil
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from common.fs.durable import sync_directory, write_file
+from manager.store.raft.core import Config, HardState, Ready, Snapshot
+from manager.store.raft.storage import Storage
+
+INITIAL_TERM = 1
+
+
+def seed_raft_log(
+    folder: Path,
+    member: str,
+    members: Mapping[str, str],
+    token: str,
+    index: int,
+    state: bytes,
+    keys: Sequence[bytes] = (),
+) -> None:
+    """Create the log of `member` in `folder`, replacing any older log. Idempotent.
+
+    `members` maps the initial voters to their addresses.
+    """
+    incarnations = {id: _derive_incarnation(token, id) for id in members}
+    if _read_incarnation(folder) == incarnations[member]:
+        return
+    fresh = folder.with_name(f"{folder.name}.{token}")
+    shutil.rmtree(fresh, ignore_errors=True)
+    fresh.mkdir(parents=True)
+    write_file(fresh / "birth", incarnations[member].encode())
+    config = Config(frozenset(members), addresses=dict(members), incarnations=incarnations)
+    _write_initial_snapshot(fresh, keys, Snapshot(index, INITIAL_TERM, config, state))
+    shutil.rmtree(folder, ignore_errors=True)
+    fresh.rename(folder)
+    sync_directory(folder.parent)
+
+
+def staged_log_path(folder: Path, key: bytes) -> Path:
+    """Return the staging directory for a log encrypted with `key`. See `activate_staged_log`."""
+    return folder.with_name(f"{folder.name}.{hashlib.sha256(key).hexdigest()[:16]}")
+
+
+def activate_staged_log(folder: Path, keys: Sequence[bytes]) -> None:
+    """Replace the log in `folder` with the one staged for these keys, if there is one."""
+    waiting = staged_log_path(folder, keys[0]) if keys else None
+    if waiting is not None and waiting.exists():
+        shutil.rmtree(folder, ignore_errors=True)
+        waiting.rename(folder)
+        sync_directory(folder.parent)
+
+
+def remove_staged_logs(folder: Path) -> None:
+    """Delete staged logs that were never activated."""
+    for path in folder.parent.glob(f"{folder.name}.*"):
+        shutil.rmtree(path, ignore_errors=True)
+
+
+def _write_initial_snapshot(folder: Path, keys: Sequence[bytes], snapshot: Snapshot) -> None:
+    storage = Storage(folder, keys)
+    try:
+        storage.open()
+        storage.load(Config())
+        hard_state = HardState(INITIAL_TERM, commit=snapshot.index)
+        storage.save(Ready([], True, hard_state, snapshot, [], [], [], [], []))
+    finally:
+        storage.close()
+
+
+def _derive_incarnation(token: str, member: str) -> str:
+    return hashlib.sha256(f"{token} {member}".encode()).hexdigest()[:16]
+
+
+def _read_incarnation(folder: Path) -> str:
+    path = folder / "birth"
+    return path.read_text() if path.exists() else ""

@@ -1,0 +1,50 @@
+"""Sends snapshots to followers, each in a separate task so that it blocks nothing else."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+import msgspec
+
+from common.errors import Unavailable
+from manager.store.raft.core import Core, InstallSnapshot
+from manager.store.raft.storage import Storage
+from manager.store.raft.transport import Transport
+
+
+class SnapshotSender:
+    """Runs snapshot transfers. `wake` notifies the driver when one finishes."""
+
+    def __init__(self, core: Core, storage: Storage, transport: Transport, wake: Callable[[], None]) -> None:
+        self._core = core
+        self._storage = storage
+        self._transport = transport
+        self._wake = wake
+        self._transfers: dict[str, asyncio.Task[None]] = {}
+
+    def start(self, group: asyncio.TaskGroup, message: InstallSnapshot) -> None:
+        """Send the newest snapshot to `message.to`, unless a transfer to that member is already in progress."""
+        if message.to not in self._transfers:
+            self._transfers[message.to] = group.create_task(self._send(message), name=f"snapshot for {message.to}")
+
+    def is_sending_to(self, id: str) -> bool:
+        return id in self._transfers
+
+    def stop(self) -> None:
+        for task in self._transfers.values():
+            task.cancel()
+
+    def tick(self) -> None:
+        for id in self._transfers:
+            self._core.report_snapshot_progress(id)
+
+    async def _send(self, message: InstallSnapshot) -> None:
+        try:
+            snapshot, data = await asyncio.to_thread(self._storage.open_snapshot)
+            await self._transport.send_snapshot(msgspec.structs.replace(message, snapshot=snapshot), data)
+        except Unavailable:
+            self._core.report_snapshot_failure(message.to)
+        finally:
+            del self._transfers[message.to]
+            self._wake()

@@ -1,0 +1,177 @@
+"""Combines a member's snapshots and write-ahead log into its durable storage.
+
+A snapshot is always durable before the log discards the entries that it covers. A crash between the two steps leaves both, and
+`load` reconciles them.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import secrets
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from common.errors import Conflict, ShoalError
+from common.fs.durable import sync_directory, write_file
+from manager.store.raft.core import Config, Entry, EntryKind, HardState, PersistedState, Ready, Snapshot
+from manager.store.raft.core.types import encode_config
+from manager.store.raft.encryption import Keyring
+from manager.store.raft.snapshots import SnapshotFiles
+from manager.store.raft.wal import Record, Wal
+
+
+class Storage:
+    """Manages one Raft data directory. Call `open`, then `load`. All methods block, so call them off the event loop."""
+
+    def __init__(self, folder: Path, keys: Sequence[bytes] = ()) -> None:
+        """The first of `keys` encrypts new files, and the rest decrypt older ones."""
+        keyring = Keyring(keys)
+        self._folder = folder
+        self._wal = Wal(folder / "wal", keyring)
+        self._snapshots = SnapshotFiles(folder / "snapshots", keyring)
+        self._hard_state = HardState()
+        self._lock_fd = -1
+        self.incarnation = ""
+
+    def open(self) -> str:
+        """Lock the directory and return its incarnation. Raises Conflict if another process holds the lock.
+
+        An empty directory gets a new incarnation, and one that predates incarnations returns "".
+        """
+        self._lock_directory()
+        path = self._folder / "birth"
+        if path.exists():
+            self.incarnation = path.read_text()
+        elif not (self._folder / "snapshots").exists():
+            self._create_incarnation()
+        return self.incarnation
+
+    def load(self, bootstrap: Config) -> PersistedState:
+        """Load the durable state. Raises ShoalError if the files are corrupt.
+
+        A new member starts with the configuration `bootstrap`, which is empty if it waits for a leader to add it.
+        """
+        self._snapshots.prepare_directory()
+        snapshot = self._snapshots.load()
+        if snapshot is None:
+            snapshot = Snapshot(config=bootstrap)
+            self._snapshots.save(snapshot)
+        entries: list[Entry] = []
+        for record in self._wal.read_all():
+            self._hard_state = record.hard_state
+            _replay(entries, record, self._folder)
+        if _is_log_superseded(snapshot, entries, self._folder):
+            self._wal.append(Record(self._hard_state, reset=snapshot.index))
+            entries = []
+        sync_directory(self._folder)
+        return PersistedState(self._hard_state, snapshot, [entry for entry in entries if entry.index > snapshot.index])
+
+    def force_new_cluster(self, durable: PersistedState, member: str, address: str) -> PersistedState:
+        """Make `member` the only member, under a new incarnation that its former peers do not know.
+
+        The whole log is committed, because any entry in it may have been acknowledged.
+        """
+        self._create_incarnation()
+        last = durable.entries[-1].index if durable.entries else durable.snapshot.index
+        config = Config(frozenset([member]), addresses={member: address}, incarnations={member: self.incarnation})
+        hard_state = HardState(durable.hard_state.term + 1, member, last + 1)
+        entry = Entry(last + 1, hard_state.term, encode_config(config), EntryKind.CONFIG)
+        self._wal.append(Record(hard_state, [entry]))
+        self._hard_state = hard_state
+        return PersistedState(hard_state, durable.snapshot, [*durable.entries, entry])
+
+    def save(self, ready: Ready) -> None:
+        """Write `ready` durably. Raises NoSpace with nothing written, except possibly the snapshot."""
+        reset = -1
+        if ready.snapshot is not None:
+            self._snapshots.save(ready.snapshot)
+            reset = ready.snapshot.index
+        if self._wal.should_roll:
+            self._wal.roll(self._hard_state)
+        self._wal.append(Record(ready.hard_state, ready.entries, reset, ready.cut))
+        self._hard_state = ready.hard_state
+        if ready.snapshot is not None:
+            self._prune(ready.snapshot.index)
+
+    def save_snapshot(self, snapshot: Snapshot) -> None:
+        """Write a locally taken snapshot durably. May run concurrently with `save`. Call `compact` afterward."""
+        self._snapshots.save(snapshot)
+
+    def set_snapshot_retention(self, older: int) -> None:
+        """Set how many snapshots to retain in addition to the newest."""
+        self._snapshots.retain_count = older
+
+    def compact(self, index: int) -> None:
+        """Delete the segments and snapshots that the durable snapshot at `index` supersedes."""
+        self._wal.roll(self._hard_state)
+        self._prune(index)
+
+    def close(self) -> None:
+        self._wal.close()
+        if self._lock_fd >= 0:
+            os.close(self._lock_fd)
+            self._lock_fd = -1
+
+    def open_snapshot(self) -> tuple[Snapshot, Iterator[bytes]]:
+        """Return the newest snapshot's metadata and an iterator over its data, for sending to a follower."""
+        return self._snapshots.open()
+
+    @property
+    def needs_rekey(self) -> bool:
+        """Return whether any file uses a key other than the current one. A new snapshot would replace such files."""
+        return self._wal.needs_rekey or self._snapshots.needs_rekey
+
+    @property
+    def log_bytes(self) -> int:
+        return self._wal.total_bytes
+
+    @property
+    def snapshot_bytes(self) -> int:
+        return self._snapshots.total_bytes
+
+    def _create_incarnation(self) -> None:
+        self.incarnation = secrets.token_hex(8)
+        write_file(self._folder / "birth", self.incarnation.encode())
+
+    def _lock_directory(self) -> None:
+        self._folder.mkdir(parents=True, exist_ok=True)
+        sync_directory(self._folder.parent)
+        self._lock_fd = os.open(self._folder / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        try:
+            fcntl.flock(self._lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise Conflict(
+                f"another manager uses {self._folder}: stop it first, or choose another root folder"
+            ) from None
+
+    def _prune(self, index: int) -> None:
+        self._wal.prune(index)
+        self._snapshots.prune(index)
+
+
+def _replay(entries: list[Entry], record: Record, folder: Path) -> None:
+    if record.reset >= 0:
+        entries.clear()
+    if record.cut >= 0 and entries:
+        del entries[max(record.cut - entries[0].index + 1, 0) :]
+    if not record.entries:
+        return
+    first = record.entries[0].index
+    keep = first - entries[0].index if entries else 0
+    if keep > len(entries):
+        raise ShoalError(f"entries before {first} are missing in {folder}: remove this manager and join it again")
+    del entries[max(keep, 0) :]
+    entries.extend(record.entries)
+
+
+def _is_log_superseded(snapshot: Snapshot, entries: list[Entry], folder: Path) -> bool:
+    """Return whether the log ends before `snapshot` or conflicts with it, as after a crash while installing a leader's snapshot."""
+    if not entries:
+        return False
+    before = snapshot.index - entries[0].index
+    if before < -1:
+        raise ShoalError(
+            f"entries after {snapshot.index} are missing in {folder}: remove this manager and join it again"
+        )
+    return before >= len(entries) or (before >= 0 and entries[before].term != snapshot.term)

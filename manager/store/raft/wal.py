@@ -1,0 +1,242 @@
+"""Implements the write-ahead log, whose records are durable before the member sends any reply.
+
+A record is [magic, length, CRC-32 of length and payload][payload], and the payload is a `Record` as MessagePack. If the member
+has a key, payloads are encrypted and the segment starts with a cipher header (manager/store/raft/encryption.py). Each append is one write
+and one fdatasync.
+
+Segments are numbered files. Only the tail of the last one can be torn, and it is truncated on open. Corruption anywhere else is
+an error, because truncating there would lose acknowledged entries. manager/store/raft/storage.py relates the entries to snapshots.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+import zlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from common.errors import NoSpace, ShoalError
+from common.fs.durable import sync_directory, translate_disk_full, write_all
+from manager.store.raft.core import Entry, HardState
+from manager.store.raft.encryption import CIPHER_HEADER_SIZE, DecryptionError, FileCipher, Keyring, NullCipher
+
+SEGMENT_SIZE = 16 << 20  # bytes, after which a new segment starts
+_MAGIC = b"SHW1"
+_HEADER = struct.Struct("<4sII")
+
+
+class Record(msgspec.Struct, frozen=True, array_like=True):
+    """Holds one WAL write. `entries` overwrite the log from their first index.
+
+    Before that, `reset` restarts the log after a snapshot at that index, and `cut` truncates it after that index. -1 disables
+    either.
+    """
+
+    hard_state: HardState
+    entries: list[Entry] = []
+    reset: int = -1
+    cut: int = -1
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(Record).decode
+
+
+class Segment(NamedTuple):
+    """Describes a closed segment. `last` is its highest entry index."""
+
+    path: Path
+    last: int
+    size: int
+    key_id: bytes
+
+
+class Wal:
+    """Manages the WAL segments. Exhaust `read_all` to open the log before the first append. All methods block."""
+
+    def __init__(self, folder: Path, keyring: Keyring) -> None:
+        self._folder = folder
+        self._keyring = keyring
+        self._fd = -1
+        self._size = 0
+        self._last_index = 0  # highest entry index in the open segment
+        self._cipher: FileCipher = NullCipher()
+        self._closed_segments: list[Segment] = []
+        self._segment_number = 0
+
+    @property
+    def size(self) -> int:
+        """Return the size of the open segment in bytes."""
+        return self._size
+
+    @property
+    def total_bytes(self) -> int:
+        return self._size + sum(segment.size for segment in self._closed_segments)
+
+    @property
+    def needs_rekey(self) -> bool:
+        """Return whether any segment uses a key other than the current one."""
+        return any(
+            id != self._keyring.current_key_id
+            for id in (self._cipher.key_id, *(old.key_id for old in self._closed_segments))
+        )
+
+    @property
+    def should_roll(self) -> bool:
+        """Return whether the open segment is full or uses an old key."""
+        return self._size > SEGMENT_SIZE or self._cipher.key_id != self._keyring.current_key_id
+
+    def read_all(self) -> Iterator[Record]:
+        """Yield every record in order, truncating a torn tail. Raises ShoalError on corruption before the tail."""
+        self._folder.mkdir(parents=True, exist_ok=True)
+        segments = sorted(self._folder.glob("*.wal"))
+        self._check_contiguous(segments)
+        for path in segments:
+            self._last_index = 0
+            data = path.read_bytes()
+            end = 0
+            if (seal := self._keyring.cipher_from_header(data[:CIPHER_HEADER_SIZE], path)) is not None:
+                end, self._cipher = len(seal.header), seal
+                for record, end in _read_records(data, seal, path):  # noqa: B007 (the last end is used below)
+                    self._track_last_index(record)
+                    yield record
+            if end < len(data):
+                self._truncate_torn_tail(path, data, end, last=path == segments[-1])
+            self._closed_segments.append(Segment(path, self._last_index, end, self._cipher.key_id))
+        self._reopen(segments)
+
+    def append(self, record: Record) -> None:
+        """Write `record` durably. Raises NoSpace with nothing written. After any other OSError, the log is unusable."""
+        data = _pack(record, self._cipher, self._size)
+        try:
+            with translate_disk_full(self._folder):
+                write_all(self._fd, data)
+        except NoSpace:
+            os.ftruncate(self._fd, self._size)
+            raise
+        os.fdatasync(self._fd)
+        self._size += len(data)
+        self._track_last_index(record)
+
+    def roll(self, hard_state: HardState) -> None:
+        """Start a new segment, repeating the hard state so that older segments can be deleted. Raises NoSpace."""
+        path = self._path(self._segment_number + 1)
+        fd, seal = _create_segment(path), self._keyring.new_cipher()
+        data = seal.header + _pack(Record(hard_state), seal, len(seal.header))
+        try:
+            with translate_disk_full(self._folder):
+                write_all(fd, data)
+                os.fsync(fd)
+        except (OSError, NoSpace):
+            os.close(fd)
+            path.unlink()
+            raise
+        sync_directory(self._folder)
+        os.close(self._fd)
+        self._closed_segments.append(
+            Segment(self._path(self._segment_number), self._last_index, self._size, self._cipher.key_id)
+        )
+        self._segment_number, self._fd, self._size, self._last_index = self._segment_number + 1, fd, len(data), 0
+        self._cipher = seal
+
+    def prune(self, index: int) -> None:
+        """Delete the oldest segments that contain no entry after `index`."""
+        while self._closed_segments and self._closed_segments[0].last <= index:
+            self._closed_segments.pop(0).path.unlink()
+
+    def close(self) -> None:
+        if self._fd >= 0:
+            os.close(self._fd)
+            self._fd = -1
+
+    def _path(self, number: int) -> Path:
+        return self._folder / f"{number:016x}.wal"
+
+    def _check_contiguous(self, segments: list[Path]) -> None:
+        numbers = [int(path.stem, 16) for path in segments]
+        if numbers and numbers != list(range(numbers[0], numbers[0] + len(numbers))):
+            raise ShoalError(
+                f"a segment is missing in {self._folder}: put it back, or remove this manager and join it again"
+            )
+
+    def _track_last_index(self, record: Record) -> None:
+        if record.entries:
+            self._last_index = max(self._last_index, record.entries[-1].index)
+
+    def _truncate_torn_tail(self, path: Path, data: bytes, end: int, *, last: bool) -> None:
+        if not last or _has_record_after(data, end + 1):
+            raise _corruption_error(path, end)
+        with path.open("r+b") as file:
+            file.truncate(end)
+            os.fsync(file.fileno())
+
+    def _reopen(self, segments: list[Path]) -> None:
+        if segments:
+            path, self._last_index, self._size, _ = self._closed_segments.pop()
+            self._segment_number = int(path.stem, 16)
+            self._fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
+        else:
+            self._segment_number, self._fd, self._size = 1, _create_segment(self._path(1)), 0
+            sync_directory(self._folder)
+        if self._size == 0:
+            self._cipher = self._keyring.new_cipher()
+            with translate_disk_full(self._folder):
+                write_all(self._fd, self._cipher.header)
+            self._size = len(self._cipher.header)
+
+
+def _create_segment(path: Path) -> int:
+    return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+
+
+def _crc(length: int, payload: bytes | memoryview) -> int:
+    return zlib.crc32(payload, zlib.crc32(length.to_bytes(4, "little")))
+
+
+def _corruption_error(path: Path, at: int) -> ShoalError:
+    return ShoalError(
+        f"the write-ahead log {path} is damaged at byte {at}: restore it, or remove this manager and join it again"
+    )
+
+
+def _pack(record: Record, seal: FileCipher, at: int) -> bytes:
+    payload = seal.encrypt(at, _encode(record))
+    return _HEADER.pack(_MAGIC, len(payload), _crc(len(payload), payload)) + payload
+
+
+def _record_at(data: memoryview, at: int) -> tuple[memoryview, int] | None:
+    """Return the payload and end offset of the record at `at`, or None if it is incomplete or corrupt."""
+    start = at + _HEADER.size
+    if start > len(data):
+        return None
+    magic, length, crc = _HEADER.unpack_from(data, at)
+    payload = data[start : start + length]
+    if magic != _MAGIC or len(payload) != length or _crc(length, payload) != crc:
+        return None
+    return payload, start + length
+
+
+def _read_records(data: bytes, seal: FileCipher, path: Path) -> Iterator[tuple[Record, int]]:
+    """Yield each record of a segment with its end offset, stopping at the first invalid one."""
+    view, at = memoryview(data), len(seal.header)
+    while (found := _record_at(view, at)) is not None:
+        try:
+            record = _decode(seal.decrypt(at, found[0]))
+        except DecryptionError:
+            raise _corruption_error(path, at) from None
+        at = found[1]
+        yield record, at
+
+
+def _has_record_after(data: bytes, start: int) -> bool:
+    view = memoryview(data)
+    at = data.find(_MAGIC, start)
+    while at >= 0:
+        if _record_at(view, at) is not None:
+            return True
+        at = data.find(_MAGIC, at + 1)
+    return False

@@ -1,0 +1,143 @@
+"""Admits service creates and updates: validates the spec, resolves its references to IDs, and assigns the spec version."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from common import limits
+from common.auth import caller
+from common.auth.caller import DEPLOY
+from common.errors import Conflict, InvalidArgument, Unsupported
+from common.model import Node, Service, ServiceSpec, Task, Version
+from common.model.feature_gates import AUTOSCALE, CANARY, ON_CHANGE, SCHEDULES
+from common.model.service import Canary, JobStatus
+from manager.state.canary import with_canary_state
+from manager.state.runs import reschedule_job
+from manager.state.scale import preserve_autoscaled_replicas
+from manager.state.scoped_view import view_for_caller
+from manager.state.slots import current_iteration, desired_replicas, is_job, should_run
+from manager.state.specs import apply_service_spec
+from manager.state.traefik_labels import apply_traefik_setting
+from manager.state.volumes import single_writer_volume
+from manager.store.base import View
+from manager.validation.confinement import check_stack_prefix, confine_spec
+from manager.validation.references import (
+    check_published_ports,
+    check_references,
+    normalize_service_spec,
+    referenced_ids,
+)
+from manager.validation.service import check_service, is_same_mode
+from manager.validation.version_skew import check_managers_support
+from manager.validation.web import check_routes_available
+
+
+def admit_new_service(view: View, id: str, given: ServiceSpec) -> Service:
+    """Validate a spec and return the new service. Raises InvalidArgument, NotFound, Conflict."""
+    spec = _validate_spec(view, given)
+    check_stack_prefix(view, Service, spec.name)
+    if view.find(Service, "name", spec.name.lower()):
+        raise Conflict(
+            f"name conflicts with an existing object: service {spec.name} already exists", ("service", spec.name)
+        )
+    service = Service(id=id, spec=preserve_autoscaled_replicas(spec, spec), spec_version=Version(index=1))
+    if spec.schedule:
+        return reschedule_job(service, service, view.now)
+    return replace(service, job_status=JobStatus(last_execution=view.now)) if is_job(service) else service
+
+
+def admit_service_update(view: View, service: Service, given: ServiceSpec) -> Service:
+    """Validate a spec and return `service` updated to it. Raises InvalidArgument, NotFound."""
+    spec = _validate_spec(view, given, service.id)
+    if spec.name != service.spec.name:
+        raise Unsupported("renaming services is not supported")
+    if not is_same_mode(service.spec.mode, spec.mode):
+        raise InvalidArgument("service mode change is not allowed")
+    changed = apply_service_spec(service, spec, in_place=_supports_in_place_update(view, service))
+    changed = replace(advance_job_iteration(view, service, changed), previous_spec=service.spec, update_status=None)
+    return with_canary_state(view, service, changed)
+
+
+def _supports_in_place_update(view: View, service: Service) -> bool:
+    """Return whether all managers and all nodes that run the service can update the secrets and configs of running tasks."""
+    if is_job(service):
+        return False
+    at = {task.node_id for task in view.find(Task, "service", service.id) if should_run(task) and task.node_id}
+    nodes = [node for node in view.all(Node) if node.id in at or node.spec.role == "manager"]
+    return all(ON_CHANGE in node.description.task_fields for node in nodes)
+
+
+def advance_job_iteration(view: View, before: Service, after: Service) -> Service:
+    """Start a job's next iteration after an update. A scheduled job is rescheduled instead."""
+    if not is_job(after):
+        return after
+    if after.spec.schedule:
+        return reschedule_job(before, after, view.now)
+    status = JobStatus(job_iteration=Version(index=current_iteration(before) + 1), last_execution=view.now)
+    return replace(after, job_status=status)
+
+
+def _validate_spec(view: View, spec: ServiceSpec, service_id: str = "") -> ServiceSpec:
+    spec = replace(spec, canary=None) if spec.canary == Canary() else spec
+    check_service(spec)
+    if spec.autoscale:
+        check_managers_support(view, AUTOSCALE, "services that follow the load")
+    if spec.schedule:
+        check_managers_support(view, SCHEDULES, "schedules")
+    spec = apply_traefik_setting(view, spec)
+    asker, service = caller.current(), view.get(Service, service_id)
+    known = service.spec if service else ServiceSpec()
+    if spec.canary and not known.canary:
+        check_managers_support(view, CANARY, "updates with a canary")
+    own = view_for_caller(view, asker, referenced_ids(known))
+    spec = normalize_service_spec(own, spec)
+    check_references(own, spec, known)
+    check_published_ports(view, spec, service_id)
+    check_routes_available(view, spec, service_id)
+    check_service_limits(view, spec, service_id)
+    if (volume := _start_first_conflict(view, spec)) and not _start_first_conflict(view, known):
+        raise InvalidArgument(
+            f"service {spec.name} cannot have the order start-first: two tasks would write to volume {volume} at once. "
+            "Use stop-first, or mount the volume read-only"
+        )
+    if asker.role != DEPLOY:
+        return spec
+    made = confine_spec(own, spec)
+    return replace(made, confined=known.confined) if made.task_template == known.task_template else made
+
+
+def _start_first_conflict(view: View, spec: ServiceSpec) -> str:
+    """Return the volume that two tasks would write to concurrently under start-first, or "".
+
+    A service that predates its volumes' placement records keeps its spec and is updated stop-first.
+    """
+    orders = [config.order for config in (spec.update_config, spec.rollback_config) if config]
+    return single_writer_volume(view, Service(id="", spec=spec)) if "start-first" in orders else ""
+
+
+def check_service_limits(view: View, spec: ServiceSpec, service_id: str = "") -> None:
+    """Raise InvalidArgument if the spec exceeds a cluster limit. Service `service_id` may keep its current task and volume counts."""
+    job = spec.mode.replicated_job
+    completions = (job.total_completions or 0) if job else 0
+    limits.check_limit("completions", completions, f"job {spec.name} is to complete {completions} tasks")
+    nodes = view.count(Node)
+    known = view.get(Service, service_id)
+    if (volumes := _count_volumes(spec)) > (_count_volumes(known.spec) if known else 0):
+        limits.check_limit("volumes", volumes, f"service {spec.name} mounts {volumes} volumes")
+    wanted = _max_tasks(spec, nodes)
+    if known is not None and wanted <= _max_tasks(known.spec, nodes):
+        return
+    others = sum(_max_tasks(service.spec, nodes) for service in view.all(Service) if service.id != service_id)
+    beside = f" beside the {others} of other services" if others else ""
+    what = f"service {spec.name} asks for {wanted} tasks{beside} in a cluster of {nodes} node{'s' if nodes > 1 else ''}"
+    limits.check_limit("tasks_per_node", wanted + others, what, times=max(nodes, 1))
+
+
+def _count_volumes(spec: ServiceSpec) -> int:
+    container = spec.task_template.container_spec
+    return sum(mount.type == "volume" for mount in (container.mounts if container else ()))
+
+
+def _max_tasks(spec: ServiceSpec, nodes: int) -> int:
+    number = spec.autoscale.max if spec.autoscale else desired_replicas(spec.mode)
+    return nodes if number is None else number

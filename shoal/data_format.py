@@ -1,0 +1,49 @@
+"""Versions the on-disk format of the root directory. A daemon reads its own and older formats, and never modifies a newer one.
+
+Increment FORMAT_VERSION for any change that would make an older release misread or lose data. The data of every release in
+tests/data/ must stay readable.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+import structlog
+
+from common.errors import Conflict
+from common.fs.durable import write_file
+from common.version import VERSION
+
+FORMAT_VERSION = 1
+log = structlog.get_logger()
+
+
+class FormatStamp(msgspec.Struct, frozen=True):
+    """Records the format version and, in `shoal`, the release that last wrote to the directory."""
+
+    format: int = FORMAT_VERSION
+    shoal: str = "0.1.0"  # the release that wrote no stamp
+
+
+def check_data_format(root: Path) -> None:
+    """Check the directory's format stamp and update it. Raises Conflict if the format is newer than this release supports."""
+    path = root / "format.json"
+    try:
+        found: FormatStamp | None = msgspec.json.decode(path.read_bytes(), type=FormatStamp)
+    # missing, or corrupted by a power failure; the data was readable until then
+    except (FileNotFoundError, msgspec.MsgspecError):
+        found = FormatStamp() if (root / "swarm").exists() else None
+    if found is not None and found.format > FORMAT_VERSION:
+        raise Conflict(
+            f"the root folder {root} was written by Shoal {found.shoal}, in a format that this version ({VERSION}) does not know. "
+            f"Nothing was changed: install Shoal {found.shoal} or a newer version, or choose another folder by --root"
+        )
+    if found == (now := FormatStamp(FORMAT_VERSION, VERSION)):
+        return
+    if found is not None:
+        log.info("the data of another version is used as it is", written_by=found.shoal, version=VERSION)
+    try:
+        write_file(path, msgspec.json.encode(now))
+    except OSError as error:  # a full disk must not keep the daemon from managing its containers
+        log.warning("the format of the root folder could not be noted", error=str(error))

@@ -1,0 +1,305 @@
+"""Tests certificate orders against Pebble, a real ACME server."""
+
+import asyncio
+import socketserver
+import struct
+import threading
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any, ClassVar
+
+import dns.message
+import dns.tsigkeyring
+import dns.update
+import pytest
+from aiohttp.test_utils import TestClient, TestServer
+from cryptography import x509
+
+from common.model import Service, ServiceSpec, WebCertificate, WebRoute
+from manager.api.context import Context
+from manager.api.server import create_local_app
+from manager.api.web import PATH
+from manager.controllers.certificates import acme_client, issuing
+from manager.controllers.certificates import controller as certifying
+from manager.controllers.certificates.account import AcmeAccount, AcmeError
+from manager.controllers.certificates.controller import CertificateController
+from manager.controllers.certificates.dns01 import challenge_publisher
+from manager.controllers.certificates.endpoints import WebSettingsApi
+from manager.controllers.certificates.persistence import get_web_config
+from manager.controllers.members import StandaloneGroup
+from manager.dispatcher.dispatcher import Dispatcher
+from manager.state.bootstrap import bootstrap_changes
+from manager.state.vault import Vault
+from manager.store.base import Put
+from manager.store.memory_log import MemoryLog
+from manager.store.store import open_store
+from tests.harness.pebble import EAB_CREDENTIALS, Pebble, pebble
+from tests.harness.wait import eventually
+
+
+class ChallengeServer:
+    """Responds to HTTP-01 challenges, as every node does."""
+
+    def __init__(self) -> None:
+        self.thumbprint = ""
+        outer = self
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_GET(self) -> None:
+                self.send_response(200)
+                self.end_headers()
+                self.wfile.write(f"{self.path.rpartition('/')[2]}.{outer.thumbprint}".encode())
+
+            def log_message(self, *_: object) -> None:
+                pass
+
+        self.server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        self.port = self.server.server_port
+
+
+@pytest.fixture(scope="module")
+def web() -> Iterator[ChallengeServer]:
+    made = ChallengeServer()
+    thread = threading.Thread(target=made.server.serve_forever)
+    thread.start()
+    yield made
+    made.server.shutdown()
+    made.server.server_close()
+    thread.join()
+
+
+@pytest.fixture(scope="module")
+def server(web: ChallengeServer, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pebble]:
+    with pebble(tmp_path_factory.mktemp("pebble"), web.port, bound=True) as made:
+        yield made
+
+
+@pytest.fixture(scope="module")
+def registered_account(server: Pebble) -> AcmeAccount:
+    unknown = AcmeAccount(directory=server.directory, key=acme_client.generate_key(), roots=server.roots)
+    url = acme_client.register_account(unknown, "ops@example.com", *EAB_CREDENTIALS)
+    assert acme_client.register_account(unknown, "", *EAB_CREDENTIALS) == url  # the key is already registered
+    return AcmeAccount(directory=unknown.directory, key=unknown.key, url=url, roots=unknown.roots)
+
+
+@pytest.fixture
+def account(registered_account: AcmeAccount, web: ChallengeServer) -> AcmeAccount:
+    """Make the web server respond to HTTP challenges for this account; other tests point it at their own."""
+    web.thumbprint = acme_client.thumbprint(registered_account.key)
+    return registered_account
+
+
+def certificate_dns_names(chain: str) -> list[str]:
+    leaf = x509.load_pem_x509_certificates(chain.encode())[0]
+    names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    return sorted(names.get_values_for_type(x509.DNSName))
+
+
+def test_http01_challenge_issues_certificate(account: AcmeAccount) -> None:
+    order = acme_client.create_order(account, ["shop.example.com", "www.example.com"], acme_client.generate_key(), "")
+    chain = acme_client.complete_order(account, order, None)
+    assert certificate_dns_names(chain) == ["shop.example.com", "www.example.com"]
+    since, until = acme_client.validity_period(chain)
+    assert (until - since).days >= 89
+
+
+def test_wildcard_names_require_dns01_challenge(account: AcmeAccount, server: Pebble) -> None:
+    order = acme_client.create_order(account, ["*.example.com", "example.com"], acme_client.generate_key(), "")
+    with pytest.raises(AcmeError, match=r"\*\.example\.com can be proved by DNS alone"):
+        acme_client.complete_order(account, order, None)
+
+    def publish(records: object) -> None:
+        for name, value in records:  # type: ignore[attr-defined]
+            server.tell("set-txt", host=f"{name}.", value=value)
+
+    assert certificate_dns_names(acme_client.complete_order(account, order, publish)) == [
+        "*.example.com",
+        "example.com",
+    ]
+
+
+def test_failed_challenge_reports_hostname_and_reason(account: AcmeAccount, web: ChallengeServer) -> None:
+    right, web.thumbprint = web.thumbprint, "another"
+    try:
+        order = acme_client.create_order(account, ["elsewhere.example.com"], acme_client.generate_key(), "")
+        with pytest.raises(AcmeError, match=r"elsewhere\.example\.com could not be proved: ") as refused:
+            acme_client.complete_order(account, order, None)
+        assert refused.value.failed_names == ["elsewhere.example.com"]
+    finally:
+        web.thumbprint = right
+
+
+def test_non_acme_server_gives_clear_error(account: AcmeAccount, web: ChallengeServer) -> None:
+    lost = AcmeAccount(directory=f"http://127.0.0.1:{web.port}/dir", key=account.key)
+    with pytest.raises(AcmeError, match="the authority does not answer as it should"):
+        acme_client.register_account(lost, "", "", "")
+
+
+@asynccontextmanager
+async def configured_manager(server: Pebble) -> AsyncIterator[Context]:
+    """Yield a manager context with a service at shop.example.com, configured to use this CA."""
+    async with open_store(MemoryLog()) as store:
+        await store.commit(bootstrap_changes(store.view(), "node0", ["10.0.0.0/8"]))
+        vault = Vault(bytes(32))
+        context = Context(store, Dispatcher(store), vault, StandaloneGroup("node0"), "node0", ["10.0.0.0/8"])
+        app = create_local_app(WebSettingsApi(context).routes(), store)
+        async with TestClient(TestServer(app)) as client:
+            wish = {
+                "Directory": server.directory,
+                "Roots": server.roots,
+                "Email": "ops@example.com",
+                "Binding": EAB_CREDENTIALS[0],
+                "BindingKey": EAB_CREDENTIALS[1],
+            }
+            assert (await client.post(f"{PATH}/settings", json=wish)).status == 204
+            shown = await (await client.get(f"{PATH}/settings")).text()
+            assert server.directory in shown
+            assert EAB_CREDENTIALS[1] not in shown
+        await store.commit(
+            [Put(Service(id="web", spec=ServiceSpec(name="web", web=[WebRoute(host="shop.example.com")])))]
+        )
+        yield context
+
+
+def stored_certificate(context: Context) -> WebCertificate | None:
+    return next(iter(context.store.view().all(WebCertificate)), None)
+
+
+@asynccontextmanager
+async def running_certifier(context: Context) -> AsyncIterator[None]:
+    """Run the leader's certificate controller during the block."""
+    work = asyncio.create_task(CertificateController(context).run())
+    try:
+        yield
+    finally:
+        work.cancel()
+        with suppress(asyncio.CancelledError):
+            await work
+
+
+async def test_new_leader_resumes_pending_order(
+    server: Pebble, web: ChallengeServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(certifying, "BATCH_DELAY", 0.01)
+    monkeypatch.setattr(issuing, "THUMBPRINT_PROPAGATION_DELAY", 0.01)
+    held = threading.Event()
+    finish = acme_client.complete_order
+
+    def block_then_fail(*given: Any) -> str:
+        """Simulate a leader that stops after creating the order and before completing the challenge."""
+        held.wait()
+        raise AcmeError("this leader is gone")
+
+    async with configured_manager(server) as context:
+        monkeypatch.setattr(acme_client, "complete_order", block_then_fail)
+        async with running_certifier(context):
+            await eventually(lambda: bool((one := stored_certificate(context)) and one.order))
+        held.set()
+        begun = stored_certificate(context)
+        assert begun is not None
+
+        monkeypatch.setattr(acme_client, "complete_order", finish)
+        monkeypatch.setattr(acme_client, "create_order", None)  # must reuse the existing order
+        web.thumbprint = get_web_config(context.store.view()).thumbprint
+        async with running_certifier(context):
+            await eventually(lambda: bool((one := stored_certificate(context)) and one.chain))
+        done = stored_certificate(context)
+        assert done is not None
+        assert certificate_dns_names(done.chain) == ["shop.example.com"]
+        assert b"PRIVATE KEY" in context.vault.unseal(done.id, done.sealed_key)
+        assert (done.order, done.trouble) == (b"", "")
+        assert done.since < done.renew_at < done.until
+
+
+async def test_ca_error_is_recorded_and_retry_is_scheduled(
+    server: Pebble, web: ChallengeServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(certifying, "BATCH_DELAY", 0.01)
+    monkeypatch.setattr(issuing, "THUMBPRINT_PROPAGATION_DELAY", 0.01)
+    web.thumbprint = "another"
+    async with configured_manager(server) as context, running_certifier(context):
+        await eventually(lambda: bool((one := stored_certificate(context)) and one.trouble))
+        failed = stored_certificate(context)
+        assert failed is not None
+        assert failed.trouble.startswith("shop.example.com could not be proved: ")
+        assert failed.next_try > context.store.view().now
+
+
+def test_dns_hook_adds_and_removes_challenge_records(account: AcmeAccount, server: Pebble, tmp_path: Path) -> None:
+    program = tmp_path / "dns"
+    program.write_text(
+        '#!/bin/sh\n[ "$1" = add ] && path=set-txt || path=clear-txt\n'
+        'echo "$1 $2" >>"$SEEN"\n'
+        'curl -sf -d "{\\"host\\":\\"$2.\\",\\"value\\":\\"$3\\"}" "$SERVER/$path"\n'
+    )
+    program.chmod(0o755)
+    settings = {"wait": "0", "SEEN": str(tmp_path / "seen"), "SERVER": server.dns_told}
+    with challenge_publisher(str(program), settings) as publish:
+        order = acme_client.create_order(account, ["*.shop.example.org"], acme_client.generate_key(), "")
+        assert certificate_dns_names(acme_client.complete_order(account, order, publish)) == ["*.shop.example.org"]
+    name = "_acme-challenge.shop.example.org"
+    assert (tmp_path / "seen").read_text() == f"add {name}\nremove {name}\n"
+
+
+def test_dns_hook_failure_reports_reason(tmp_path: Path) -> None:
+    program = tmp_path / "dns"
+    program.write_text('#!/bin/sh\necho "wrong token" >&2\nexit 3\n')
+    program.chmod(0o755)
+    for path, why in ((str(program), "wrong token"), ("/nowhere/dns", "No such file")):
+        with challenge_publisher(path, {"wait": "0"}) as publish, pytest.raises(AcmeError, match=why):
+            publish([("_acme-challenge.a.example", "x")])
+
+
+class _DnsUpdateHandler(socketserver.BaseRequestHandler):
+    """Accepts and records DNS updates signed with the TSIG key "shoal"."""
+
+    seen: ClassVar[list[str]] = []
+
+    def handle(self) -> None:
+        (length,) = struct.unpack("!H", self.request.recv(2))
+        keys = dns.tsigkeyring.from_text({"shoal": ("hmac-sha256", "c2VjcmV0")})
+        asked = dns.message.from_wire(self.request.recv(length), keyring=keys)
+        self.seen.extend(str(record) for record in asked.sections[dns.update.UpdateSection.UPDATE])
+        answer = dns.message.make_response(asked).to_wire()
+        self.request.sendall(struct.pack("!H", len(answer)) + answer)
+
+
+def test_rfc2136_provider_sends_signed_updates() -> None:
+    with socketserver.TCPServer(("127.0.0.1", 0), _DnsUpdateHandler) as server:
+        thread = threading.Thread(target=server.serve_forever)
+        thread.start()
+        port = str(server.server_address[1])
+        settings = {"server": "127.0.0.1", "port": port, "zone": "example.com", "key": "shoal", "secret": "c2VjcmV0"}
+        with challenge_publisher("rfc2136", {**settings, "wait": "0"}) as publish:
+            publish([("_acme-challenge.a.example.com", "proof")])
+        server.shutdown()
+        thread.join()
+    name = "_acme-challenge.a.example.com."
+    assert _DnsUpdateHandler.seen == [f'{name} 60 IN TXT "proof"', f'{name} 0 NONE TXT "proof"']
+    with (
+        challenge_publisher("rfc2136", {"wait": "0"}) as publish,
+        pytest.raises(AcmeError, match="rfc2136 needs the setting key"),
+    ):
+        publish([("_acme-challenge.a.example.com", "proof")])
+
+
+async def test_renewal_information_triggers_early_renewal(
+    server: Pebble, web: ChallengeServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Pebble provides no renewal information, so this simulates a CA that is about to revoke the certificate."""
+    monkeypatch.setattr(certifying, "BATCH_DELAY", 0.01)
+    monkeypatch.setattr(issuing, "THUMBPRINT_PROPAGATION_DELAY", 0.01)
+    async with configured_manager(server) as context:
+        async with running_certifier(context):
+            await eventually(lambda: bool(get_web_config(context.store.view()).thumbprint))
+            web.thumbprint = get_web_config(context.store.view()).thumbprint
+            await eventually(lambda: bool((one := stored_certificate(context)) and one.chain), timeout=300)
+        first = stored_certificate(context)
+        assert first is not None
+        monkeypatch.setattr(acme_client, "suggested_renewal_time", lambda *_: context.store.view().now)
+        async with running_certifier(context):
+            await eventually(
+                lambda: bool((one := stored_certificate(context)) and one.since > first.since), timeout=300
+            )

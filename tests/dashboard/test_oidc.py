@@ -1,0 +1,104 @@
+"""Tests sign-in through a real OpenID Connect provider, from the dashboard and from the CLI."""
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+
+from tests.dashboard.browser import CHROMIUM_FLAGS
+from tests.dashboard.live_node import button, running_node
+from tests.harness.daemon import REPO, Daemon
+
+HERE = Path(__file__).parent
+PORT = "3000"
+ISSUER = f"http://127.0.0.1:{PORT}"
+
+pytestmark = pytest.mark.skipif(
+    not (HERE / "node_modules/oidc-provider").exists(), reason="oidc-provider is not there: make test-dashboard"
+)
+
+
+@contextmanager
+def _provider(shoald: Daemon) -> Iterator[None]:
+    redirects = (f"https://{shoald.address}:2376/dashboard/", "http://127.0.0.1/")
+    command = shoald.inside("node", "provider.js", PORT, "team", *redirects)
+    with subprocess.Popen(command, cwd=HERE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as process:
+        assert process.stdout is not None
+        try:
+            assert any("listening" in line for line in process.stdout)
+            yield
+        finally:
+            process.terminate()
+
+
+def _approve(page: Page, name: str = "") -> None:
+    """Grant consent on the provider's pages, logging in first if `name` is given."""
+    if name:
+        page.locator("[name=login]").fill(name)
+        page.locator("[name=password]").fill("any")
+        page.locator("button[type=submit]").click()
+    page.get_by_role("button", name="Continue").click()
+
+
+def test_oidc_sign_in_from_dashboard_and_cli(browser: Browser, tmp_path: Path) -> None:
+    program = tmp_path / "chromium"
+    (tmp_path / "secret").write_text("a secret: 1%\n")
+    with running_node() as (shoald, _), _provider(shoald):
+        shoald.docker("swarm", "init", "--advertise-addr", shoald.address)
+        shoald.stop()
+        shoald.flags = (
+            *("--hosts", shoald.url, "--hosts", "tcp://0.0.0.0:2376", "--dashboard"),
+            *("--oidc-issuer", ISSUER, "--oidc-secret", str(tmp_path / "secret"), "--oidc-groups", "team=view"),
+        )
+        shoald.start()
+        program.write_text(f'#!/bin/sh\nexec {" ".join(shoald.inside("chromium"))} "$@"\n')
+        program.chmod(0o755)
+        with closing(browser.browser_type.launch(executable_path=program, args=CHROMIUM_FLAGS)) as there:
+            page = there.new_context(ignore_https_errors=True).new_page()
+            page.goto(f"https://{shoald.address}:2376/dashboard/#/nodes")
+            button(page, "Sign in by 127.0.0.1").click()
+            _approve(page, "ann")
+            expect(button(page, "Log out ann")).to_be_visible()
+            assert page.url == f"https://{shoald.address}:2376/dashboard/#/nodes"
+            page.reload()
+            expect(button(page, "Log out ann")).to_be_visible()
+            _check_cli_login(shoald, page, tmp_path)
+            page.goto(f"https://{shoald.address}:2376/dashboard/")
+            shoald.shoal("user", "rm", "ann")
+            expect(page.get_by_label("Your token")).to_be_visible()
+
+
+def _check_cli_login(shoald: Daemon, page: Page, folder: Path) -> None:
+    """Run `shoal login`, completing the browser flow in `page`."""
+    authority = folder / "ca.pem"
+    authority.write_text(shoald.docker("swarm", "ca"))
+    server = f"tcp://{shoald.address}:2376"
+    shoal = [*shoald.inside(sys.executable, "-m", "shoal")]
+    environment = {**os.environ, "SHOAL_CONFIG": str(folder / "shoal")}
+    for name in ("DISPLAY", "WAYLAND_DISPLAY"):
+        environment.pop(name, None)
+    command = [*shoal, "--tlscacert", str(authority), "--context", "team", "login", server]
+    with subprocess.Popen(
+        command, cwd=REPO, env=environment, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE
+    ) as process:
+        assert process.stderr is not None
+        address = next(line.strip() for line in process.stderr if ISSUER in line)
+        page.goto(address)
+        _approve(page)
+        expect(page.get_by_text("You are signed in to the cluster.")).to_be_visible()
+        said, _ = process.communicate(timeout=60)
+    assert said == "Signed in as ann. Use the cluster by `shoal --context team`\n"
+
+    def run_cli(*arguments: str) -> subprocess.CompletedProcess[str]:
+        options = {"cwd": REPO, "env": environment, "capture_output": True, "text": True, "check": False}
+        return subprocess.run([*shoal, "--context", "team", *arguments], **options)
+
+    assert json.loads(run_cli("node", "ls", "--json").stdout.splitlines()[0])
+    assert "user ann has the role view" in run_cli("service", "rm", "none").stderr
+    assert shoald.shoal("user", "tokens", "ann", "--format", "{{.Kind}}").stdout.split() == ["dashboard", "login"]

@@ -1,0 +1,55 @@
+"""Tests token login to `shoald --dashboard`. The token must not be in a cookie, which would reach the host's other ports."""
+
+from contextlib import closing
+from pathlib import Path
+
+from playwright.sync_api import Browser, expect
+
+from tests.dashboard.browser import CHROMIUM_FLAGS, checked_pages
+from tests.dashboard.live_node import button, running_node, select_by_label
+
+
+def test_token_is_scoped_to_its_browser_tab(browser: Browser, tmp_path: Path) -> None:
+    program = tmp_path / "chromium"
+    with running_node() as (shoald, services):
+        shoald.docker("swarm", "init", "--advertise-addr", shoald.address)
+        shoald.stop()
+        shoald.flags = ("--hosts", shoald.url, "--hosts", "tcp://0.0.0.0:2376", "--dashboard")
+        shoald.start()
+        services.create("web")
+        services.until_running("web", 1)
+        token = shoald.shoal("user", "create", "ann", "--role", "admin", "--token").stdout.strip()
+        program.write_text(f'#!/bin/sh\nexec {" ".join(shoald.inside("chromium"))} "$@"\n')
+        program.chmod(0o755)
+        host = f"https://{shoald.address}:2376"
+        address = f"{host}/dashboard/"
+        there = browser.browser_type.launch(executable_path=program, args=CHROMIUM_FLAGS)
+        with closing(there), checked_pages(there) as visit:
+            page = visit(address, ignore_https_errors=True)
+            # set by an earlier release
+            page.context.add_cookies([{"name": "shoal_token", "value": token, "url": host}])
+            page.reload()
+            field = page.get_by_label("Your token")
+            expect(field).to_be_focused()
+            assert page.context.cookies() == []
+            for text, answer in (("wrong ä", "this token is no user's"), (token, "1 node, 1 service")):
+                field.fill(text)
+                page.keyboard.press("Enter")
+                expect(page.get_by_text(answer)).to_be_visible()
+            shoald.stop()
+            lost = page.get_by_role("alert").get_by_text("Connection lost.")
+            expect(lost).to_be_visible()
+            shoald.start()
+            expect(lost).to_be_hidden()
+            page.goto(f"{address}#/terminal")
+            page.reload()
+            select_by_label(page, "Service", "web")
+            button(page, "Open").click()
+            expect(page.locator(".xterm-rows")).to_contain_text("/ #")
+            assert page.context.cookies() == []
+            other = page.context.new_page()
+            other.goto(address)
+            expect(other.get_by_label("Your token")).to_be_visible()
+            button(page, "Log out ann").click()
+            expect(field).to_be_visible()
+            assert page.evaluate("sessionStorage.length + localStorage.length") == 0

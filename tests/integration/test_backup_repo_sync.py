@@ -1,0 +1,215 @@
+"""Tests restic repositories stored on nodes, over real TLS: delete permissions, full disks and catching up after an outage."""
+
+import os
+import shutil
+import tempfile
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from common.errors import Forbidden, NoSpace, Unavailable
+from common.model import Target
+from common.model.target import NODES_PREFIX
+from common.net.tunnel_api import NodeLocation
+from common.settings import Settings
+from tests.harness import warm
+from tests.harness.identities import FakeMembership, RootIssuer
+from tests.harness.image_store import image_store
+from tests.harness.serving import background_tasks
+from tests.harness.wait import eventually
+from worker.host.node import Engine
+from worker.images.p2p.sharing import BlobSharing
+from worker.membership.membership import Membership
+from worker.storage.backups import repo_store, retention
+from worker.storage.backups.operations import BackupOperations
+from worker.storage.backups.repo_client import RepoClient
+from worker.storage.backups.repo_store import RepoStore
+from worker.storage.backups.repo_sync import RepoSync, sync_repositories
+from worker.storage.backups.restic import Restic
+from worker.storage.replication import steps
+
+PATH, TAG = "/volumes/data", "cluster-1"
+
+
+async def _reject_container_request(_: object) -> Any:
+    raise Unavailable("no containers here")
+
+
+class BackupNode:
+    def __init__(self, id: str, folder: Path, sharing: BlobSharing) -> None:
+        self.id = id
+        self.folder = folder
+        self.sharing = sharing
+        self.depot = RepoStore(folder, lambda: id)
+
+    def files(self, kind: str) -> set[str]:
+        return {file.name for file in (self.folder / "repositories/spare" / kind).rglob("*") if file.is_file()}
+
+
+class BackupCluster:
+    """Three nodes: a and b store the repository, and c also backs up to it."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.root = RootIssuer()
+        self.keepers = "ab"
+        self.nodes: dict[str, BackupNode] = {}
+
+    async def start(self, stack: AsyncExitStack) -> None:
+        for id in ("a", "b", "c"):
+            store = await stack.enter_async_context(image_store())
+            member = cast(Membership, FakeMembership(self.root, id))
+            sharing = BlobSharing(Settings(peers_port=0), store.components, member)
+            node = self.nodes[id] = BackupNode(id, self.folder / id, sharing)
+            await stack.enter_async_context(
+                background_tasks(sharing.run(_reject_container_request, node.depot.routes()))
+            )
+        await eventually(lambda: all(node.sharing.address for node in self.nodes.values()))
+        for node in self.nodes.values():
+            node.depot.set_desired({"spare": self.target()})
+
+    def target(self, away: str = "") -> Target:
+        places = [
+            NodeLocation(node_id=id, host=id, address="" if id in away else self.nodes[id].sharing.address)
+            for id in self.keepers
+        ]
+        return Target(name="spare", repository=NODES_PREFIX + ",".join(self.keepers), key="k", places=places)
+
+    def care(self, id: str) -> RepoSync:
+        node = self.nodes[id]
+        parts = SimpleNamespace(settings=Settings(root=node.folder, state=node.folder / "state"), sharing=node.sharing)
+        backups = BackupOperations(cast(Engine, parts), lambda: id, lambda: "1")
+        return RepoSync(backups, node.depot, node.sharing.peers, lambda: id)
+
+    def restic(self, id: str, away: str = "") -> Restic:
+        settings = Settings(root=self.folder / id / "root", state=self.folder / id / "state")
+        return Restic(settings, id, self.target(away), self.nodes[id].sharing.peers)
+
+    async def save(self, restic: Restic) -> None:
+        data = self.folder / "data"
+        data.mkdir(exist_ok=True)
+        (data / "file").write_bytes(os.urandom(100_000))
+        assert [one async for one in restic.stream_json("backup", "--tag", TAG, PATH, name="data", folder=data)]
+
+    async def level(self, by: str = "a") -> frozenset[str]:
+        peers = self.nodes[by].sharing.peers
+        async with peers.use():
+            return await sync_repositories([RepoClient(peers, place, "spare") for place in self.target().places])
+
+
+@pytest.fixture
+async def world() -> AsyncIterator[BackupCluster]:
+    folder = Path(tempfile.mkdtemp(prefix="shoal-kept-", dir="/var/tmp"))
+    try:
+        async with AsyncExitStack() as stack:
+            with warm.use_fork_server():
+                made = BackupCluster(folder)
+                await made.start(stack)
+                await made.restic("c").run("init")
+                yield made
+    finally:
+        shutil.rmtree(folder)
+
+
+async def test_only_the_maintaining_node_may_remove_backups(world: BackupCluster) -> None:
+    a, b = world.nodes["a"], world.nodes["b"]
+    for _ in range(2):
+        await world.save(world.restic("c"))
+    with pytest.raises(Forbidden):
+        await retention.forget_expired(world.restic("c"), PATH, TAG, {"last": 1})
+    assert len(a.files("snapshots")) == 2
+    with pytest.raises(Unavailable, match="old backups stay while a node is away: b"):
+        await retention.forget_expired(world.restic("a", away="b"), PATH, TAG, {"last": 1})
+
+    await world.level()
+    await retention.forget_expired(world.restic("a"), PATH, TAG, {"last": 1})
+    await retention.prune(world.restic("a"))
+    for kind in ("snapshots", "data", "index"):
+        assert a.files(kind) == b.files(kind) != set()
+    assert (len(a.files("snapshots")), a.files("locks")) == (1, set())
+    assert b"no errors were found" in await world.restic("c").run("check", "--read-data")
+
+
+async def test_retention_policy_removes_old_backups_on_all_nodes(world: BackupCluster) -> None:
+    for _ in range(2):
+        await world.save(world.restic("c"))
+    node, care = world.nodes["a"], world.care("a")
+    care.set_desired({"spare": replace(world.target(), keep={"data": {"last": 1}})})
+    async with background_tasks(care.run()):
+        await eventually(lambda: len(node.files("snapshots")) == 1 and len(node.files("data")) == 2)
+        await eventually(lambda: not node.files("locks"))
+        assert world.nodes["b"].files("snapshots") == node.files("snapshots")
+        await world.save(world.restic("c"))
+        await eventually(lambda: len(node.files("snapshots")) == 1)
+    assert [*care.findings()] == []
+
+
+async def test_sync_copies_missed_backups_in_both_directions(world: BackupCluster) -> None:
+    for away in ("a", "b"):
+        restic = world.restic("c", away)
+        await world.save(restic)
+        assert [remote.node.host for remote in restic.failed_nodes] == [away]
+    found = msgspec.json.decode(await world.restic("c").run("snapshots", "--json"))
+    assert len(found) == 2, "whoever asks finds all"
+    assert len(await world.level()) == 2
+    assert world.nodes["a"].files("data") == world.nodes["b"].files("data")
+    for away in ("a", "b"):
+        assert b"no errors were found" in await world.restic("c", away).run("check", "--read-data", "--no-lock")
+
+
+async def test_node_catches_up_while_the_first_node_is_unreachable(world: BackupCluster) -> None:
+    b, c = world.nodes["b"], world.nodes["c"]
+    await world.save(world.restic("c", away="a"))
+    world.keepers = "abc"
+    c.depot.set_desired({"spare": world.target()})
+    care = world.care("b")
+    care.set_desired({"spare": world.target(away="a")})
+    async with background_tasks(care.run()):
+        await eventually(lambda: c.files("snapshots") == b.files("snapshots") != set())
+    assert b"no errors were found" in await world.restic("c", away="ab").run("check", "--read-data", "--no-lock")
+
+
+async def test_other_nodes_do_not_restore_files_removed_from_the_first_node(world: BackupCluster) -> None:
+    a, b = world.nodes["a"], world.nodes["b"]
+    await world.save(world.restic("c"))
+    (snapshot,) = a.files("snapshots")
+    async with a.sharing.peers.use():
+        await RepoClient(a.sharing.peers, world.target().places[0], "spare").remove(f"snapshots/{snapshot}")
+    await world.level(by="b")
+    assert (a.files("snapshots"), b.files("snapshots")) == (set(), {snapshot})
+    await world.level(by="a")  # the removal was interrupted
+    assert a.files("snapshots") == {snapshot}
+
+
+async def test_full_disk_is_reported_and_keeps_existing_backups(
+    world: BackupCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await world.save(world.restic("c"))
+
+    def check(place: Path, size: int, what: str) -> None:
+        steps.require_free_space(place, size + (1 << 60 if size > 50_000 else 0), what)
+
+    monkeypatch.setattr(repo_store, "require_free_space", check)
+    with pytest.raises(NoSpace, match="too few for a backup: free some space"):
+        await world.save(world.restic("c"))
+    monkeypatch.undo()
+    assert not any(world.nodes[id].files("locks") for id in "ab")
+    await retention.prune(world.restic("a"))
+    assert len(msgspec.json.decode(await world.restic("c").run("snapshots", "--json"))) == 1
+
+
+async def test_different_repositories_are_not_merged(world: BackupCluster) -> None:
+    shutil.rmtree(world.nodes["b"].folder / "repositories/spare")
+    with pytest.raises(Unavailable, match="a part of the backups is on a node that is away"):
+        await world.restic("c", away="a").run("cat", "config", "--no-lock")
+    repository = world.nodes["b"].folder / "repositories/spare"
+    repository.mkdir()
+    (repository / "config").write_bytes(b"another")
+    with pytest.raises(Unavailable, match="different repositories"):
+        await world.level()

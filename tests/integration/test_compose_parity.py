@@ -1,0 +1,160 @@
+"""Checks that `docker compose up` and `shoal up` give containers the same environment and the same outcomes.
+
+KNOWN_DIFFERENCES lists the exceptions, each with the sentence in the manual that documents it.
+"""
+
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.harness.compose_comparison import ComposeComparison, ProjectRunner
+from tests.harness.daemon import REPO, Daemon, daemon
+from tests.harness.images import archive, busybox_archive, busybox_layer, layer
+from tests.harness.plugins import requires_plugin
+from tests.harness.wait import until
+
+pytestmark = requires_plugin("compose")
+
+DATA = REPO / "tests" / "data" / "beside"
+FILES = {
+    "some.env": 'X="quoted"\nY=$FROM_SHELL # shown\n',
+    "given/file": "given\n",
+    "one.txt": "one\n",
+    "secret.txt": "secret\n",
+    "config.txt": "config\n",
+    "script": "#!/bin/sh\necho ran\n",
+    ".env": "VARIABLE=value\n",
+}
+PORTS = (8080, 8081, 8082, 8083, 8084, 8085, 8090, 8091)
+# per service
+EXPECTED_STARTS = {
+    **dict.fromkeys(("db", "migrate", "web", "after", "fails", "no", "disabled", "killed"), 1),
+    **dict.fromkeys(("never-healthy", "always-starting", "sick-later"), 1),
+    "workers": 2,
+    "scaled": 2,
+    "thrice": 3,
+    "gets-up": 3,
+    "until-well": 2,
+}
+ROOT_OWNED_NOTE = "they are read-only files of root with mode 444"
+KNOWN_DIFFERENCES = {
+    r"files [-+]path: /(file|run/secrets/(file|named)) regular file": ROOT_OWNED_NOTE,
+    r"files [+]mount: /(inline|secret) ro": ROOT_OWNED_NOTE,
+}
+
+
+@pytest.fixture(scope="module")
+def daemons(shoald: Daemon, tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Daemon, Daemon]]:
+    image = archive(
+        [
+            busybox_layer(),
+            layer({"look": (DATA / "look").read_bytes(), "image": None, "image/file": b"of the image\n"}),
+        ],
+        ["look:latest"],
+        {"Entrypoint": ["/look"], "Cmd": ["of", "image"], "Env": ["PATH=/bin:/usr/bin", "B=image", "E=image"]},
+    )
+    path = tmp_path_factory.mktemp("image") / "look.tar"
+    path.write_bytes(image)
+    with daemon() as other:
+        other.docker("load", "-i", str(busybox_archive()))
+        for one in (other, shoald):
+            one.docker("load", "-i", str(path))
+        yield other, shoald
+
+
+@pytest.fixture
+def both(request: pytest.FixtureRequest, daemons: tuple[Daemon, Daemon], tmp_path: Path) -> Iterator[ComposeComparison]:
+    """Yield both deployments, using the compose file named by the test's parameter."""
+    made = ComposeComparison(*daemons, tmp_path, {**FILES, "compose.yaml": (DATA / request.param).read_text()})
+    yield made
+    if made.shoal.shoald.ask("/services"):
+        made.do("down", "-v")
+    until(lambda: not made.shoal.containers(), "the tasks are gone")
+
+
+def collect_output(side: ProjectRunner) -> dict[str, Counter[str]]:
+    """Return each service's log lines so far, plus lines that describe its container's configuration."""
+    return {
+        name: Counter([*side.shoald.docker("logs", found[-1]["Id"]).splitlines(), *_describe_config(found[-1])])
+        for name, found in side.containers().items()
+    }
+
+
+def _describe_config(container: dict[str, Any]) -> Iterator[str]:
+    config = container["Config"]
+    labels = (label for label in sorted(config["Labels"].items()) if not label[0].startswith(("com.docker.", "shoal.")))
+    yield from (f"label: {name}={value}" for name, value in labels)
+    yield f"logging: {container['HostConfig']['LogConfig']}"
+    yield f"stop: {config.get('StopSignal')} {config.get('StopTimeout')}"
+
+
+def differences(both: ComposeComparison) -> list[str]:
+    compose, shoal = collect_output(both.compose), collect_output(both.shoal)
+    names = sorted(compose.keys() | shoal.keys())
+    pairs = [(name, compose.get(name, Counter()), shoal.get(name, Counter())) for name in names]
+    return [
+        f"{name} {sign}{line}"
+        for name, theirs, ours in pairs
+        for sign, lines in (("-", theirs - ours), ("+", ours - theirs))
+        for line in lines.elements()
+    ]
+
+
+@pytest.mark.parametrize("both", ["programs.yaml"], indirect=True)
+def test_containers_see_the_same_environment(both: ComposeComparison) -> None:
+    both.do("up", "-d")
+    for side in (both.compose, both.shoal):
+        until(lambda side=side: all(_is_finished(one) for one in side.containers().values()), "all have ended that do")  # type: ignore[misc]
+    found = differences(both)
+    manual = (REPO / "docs" / "stacks.md").read_text()
+    for pattern, sentence in KNOWN_DIFFERENCES.items():
+        assert sentence in manual
+        assert any(re.match(pattern, line) for line in found), f"no difference any more: {pattern}"
+    assert [line for line in found if not any(re.match(pattern, line) for pattern in KNOWN_DIFFERENCES)] == []
+
+
+def _is_finished(containers: list[dict[str, Any]]) -> bool:
+    """Return whether the service has exited, or only sleeps so that others can reach it."""
+    return containers[-1]["State"]["Status"] == "exited" or containers[-1]["Config"]["Entrypoint"][0] == "sleep"
+
+
+def collect_outcomes(side: ProjectRunner) -> dict[str, object]:
+    """Return the start counts, the initial start order of dependent services, and each service's state."""
+    told = side.folder / "said" / "starts"
+    starts = told.read_text().split() if told.exists() else []
+    states = {}
+    for name, found in side.containers().items():
+        last, running = found[-1]["State"], sum(one["State"]["Running"] for one in found)
+        states[name] = last["Status"], last["ExitCode"], last.get("Health", {}).get("Status"), running
+    order = [name for name in starts if name in ("db", "migrate", "web", "after")]
+    return {"starts": Counter(starts), "order": order[:4], **states}
+
+
+@pytest.mark.parametrize("both", ["ends.yaml"], indirect=True)
+def test_start_order_restarts_and_final_states_match(both: ComposeComparison) -> None:
+    both.do("up", "-d")
+    until(
+        lambda: collect_outcomes(both.compose)["starts"] == EXPECTED_STARTS,
+        lambda: f"all have started: {collect_outcomes(both.compose)}",
+        every=0.3,
+    )
+    _wait_until_equal(both, collect_outcomes)
+    _wait_until_equal(both, lambda side: {str(port): side.page(port) for port in PORTS})
+    both.do("up", "-d")
+    _wait_until_equal(both, collect_outcomes)
+    both.do("down", "-v")
+    killed = [(side.folder / "said" / "killed").read_text() for side in (both.compose, both.shoal)]
+    assert killed == ["usr1\n"] * 2
+
+
+def _wait_until_equal(both: ComposeComparison, look: Callable[[ProjectRunner], dict[str, object]]) -> None:
+    def different() -> dict[str, tuple[object, object]]:
+        compose, shoal = look(both.compose), look(both.shoal)
+        pairs = {key: (compose.get(key), shoal.get(key)) for key in compose.keys() | shoal.keys()}
+        return {key: pair for key, pair in pairs.items() if pair[0] != pair[1]}
+
+    until(lambda: not different(), lambda: f"the same came of both (compose, shoal): {different()}", every=0.3)

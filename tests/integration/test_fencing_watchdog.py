@@ -1,0 +1,119 @@
+"""Tests the fencing watchdog as a separate process with real cgroups: it kills their processes at the deadline."""
+
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from common.fs.durable import write_file
+from tests.harness.wait import until
+from worker.host.detached import start_detached
+from worker.runtime.cgroups import Cgroup
+from worker.storage.fencing.deadline_file import (
+    DEADLINE_FILE,
+    FENCED_MARKER,
+    FencingDeadline,
+    encode_deadlines,
+    write_lease_starts,
+)
+from worker.storage.fencing.guard import WAKE_FIFO
+from worker.storage.fencing.lease import boot_time
+
+FAR_DEADLINE = 3600.0
+_SURVIVE_SIGTERM_SCRIPT = (
+    "trap 'echo heard >>$0' TERM; (sleep 3600 & wait) & echo ready >$0; while :; do sleep 0.05; done"
+)
+
+
+class FakeContainer:
+    """A process that survives SIGTERM and has a child, in its own cgroup."""
+
+    def __init__(self, folder: Path) -> None:
+        self.said = folder / "said"
+        self._pid_file = folder / "pid"
+        self.group = Cgroup(f"/shoal-test-{os.urandom(4).hex()}")
+        inside = {self.group.controller_dir("pids"), self.group.controller_dir("freezer")}
+        for each in inside:
+            each.mkdir()
+        joins = "; ".join(f"echo $$ >{each}/cgroup.procs" for each in inside)
+        self.process = subprocess.Popen(["sh", "-c", f"{joins}; {_SURVIVE_SIGTERM_SCRIPT}", str(self.said)])
+        self._pid_file.write_text(str(self.process.pid))
+        until(lambda: self.said.exists() and len(self.group.pids()) > 2, "it runs with its child")
+
+    def term(self, stop: float, end: float) -> FencingDeadline:
+        freezer = str(self.group.thaw_command[0])
+        return FencingDeadline(
+            stop, end, signal.SIGTERM, str(self._pid_file), str(self.group.controller_dir("pids")), freezer
+        )
+
+    def remove(self) -> None:
+        for pid in self.group.pids():
+            os.kill(pid, signal.SIGKILL)
+        self.process.wait()
+        until(self.group.remove, "its group is gone")
+
+
+@pytest.fixture
+def container(tmp_path: Path) -> Iterator[FakeContainer]:
+    made = FakeContainer(tmp_path)
+    try:
+        yield made
+    finally:
+        made.remove()
+
+
+def watchdog_pids(folder: Path) -> list[int]:
+    """Return the PIDs of the watchdogs that monitor `folder`."""
+    words = b"worker.storage.fencing.guard\0" + str(folder).encode() + b"\0"
+    return [int(path.parent.name) for path in Path("/proc").glob("[0-9]*/cmdline") if words in _read_or_empty(path)]
+
+
+def _read_or_empty(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except OSError:
+        return b""
+
+
+def lowest_oom_score_adj() -> str:
+    """Return the lowest `oom_score_adj` that this machine allows a process to set."""
+    script = "echo -1000 >/proc/self/oom_score_adj; cat /proc/self/oom_score_adj"
+    return subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=True).stdout
+
+
+def start_watchdog(folder: Path, since: float, *terms: FencingDeadline) -> int:
+    """Start a watchdog as the daemon does, and return its PID."""
+    write_file(folder / DEADLINE_FILE, encode_deadlines([since] * len(terms), terms), durable=False)
+    if not (folder / WAKE_FIFO).exists():
+        os.mkfifo(folder / WAKE_FIFO)
+    start_detached("worker.storage.fencing.guard", str(folder), folder / "log")
+    (pid,) = until(lambda: watchdog_pids(folder), "it runs")  # type: ignore[misc]
+    return int(pid)
+
+
+def test_watchdog_signals_then_kills_a_frozen_container(tmp_path: Path, container: FakeContainer) -> None:
+    container.group.freeze()
+    start_watchdog(tmp_path, boot_time(), container.term(0.1, 3.0))
+    until(lambda: "heard" in container.said.read_text(), "it heard the signal, though it stood still")
+    assert container.process.poll() is None
+    container.group.freeze()
+    until(lambda: not container.group.pids(), "all its processes are dead")
+    assert (tmp_path / FENCED_MARKER).exists(), "the daemon can tell why"
+    until(lambda: not watchdog_pids(tmp_path), "the guard goes, as there is nothing more to end")
+    assert (tmp_path / "log").read_text() == ""
+
+
+def test_watchdog_is_detached_small_and_rereads_deadlines_when_woken(tmp_path: Path, container: FakeContainer) -> None:
+    pid = start_watchdog(tmp_path, boot_time(), container.term(FAR_DEADLINE, FAR_DEADLINE))
+    assert os.getsid(pid) == pid != os.getsid(0), "it outlives who started it"
+    assert Path(f"/proc/{pid}/oom_score_adj").read_text() == lowest_oom_score_adj()
+    memory = next(line for line in Path(f"/proc/{pid}/status").read_text().splitlines() if "RssAnon" in line)
+    assert int(memory.split()[1]) < 8000, f"kB, by {sys.version}"
+    assert container.process.poll() is None
+    write_lease_starts(tmp_path, [boot_time() - 2 * FAR_DEADLINE])
+    (tmp_path / WAKE_FIFO).write_bytes(b"!")
+    until(lambda: not container.group.pids(), "it looks at once when it is woken")

@@ -1,0 +1,170 @@
+"""Tests reading a compose project from a git repository without exposing files or variables of the host that reads it."""
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.errors import InvalidArgument
+from common.model import GitOpsSource
+from common.protocol.gitops_api import FetchProjectRequest, FetchProjectResponse
+from tests.harness.git_repository import GitRepository
+from worker.api.projects.repository import fetch_project
+
+COMPOSE_FILE = """
+services:
+  web:
+    image: web:${TAG}
+    env_file: web.env
+    environment: [TAG, HOME]
+    secrets: [key]
+    configs: [conf]
+  debug: {image: x, profiles: [debug]}
+secrets: {key: {external: true}}
+configs: {conf: {file: ../conf}}
+"""
+
+
+# A fake `ssh` that accepts only the right key and trusts the host key on first use.
+FAKE_SSH_SCRIPT = """#!/bin/sh
+for last; do
+    case $last in IdentityFile=*) key=${last#*=};; UserKnownHostsFile=*) hosts=${last#*=};; esac
+done
+[ "$(cat "$key")" = "the key" ] || { echo denied >&2; exit 255; }
+[ -s "$hosts" ] || echo "the host" >"$hosts"
+grep -q "the host" "$hosts" || { echo "Host key verification failed." >&2; exit 255; }
+exec sh -c "$last"
+"""
+
+
+class HttpRepository(GitRepository):
+    """A repository served over HTTP to clients that send `authorization`."""
+
+    authorization = ""
+
+    async def serve(self, request: web.Request) -> web.StreamResponse:
+        if request.headers.get("Authorization", "") != self.authorization:
+            return web.Response(status=401)
+        path = self.folder / ".git" / request.match_info["path"]
+        return web.FileResponse(path) if path.is_file() else web.Response(status=404)
+
+    async def look(self, folder: Path, path: str = "deploy/compose.yaml", **wanted: Any) -> FetchProjectResponse:
+        app = web.Application()
+        app.router.add_get("/shop.git/{path:.*}", self.serve)
+        async with TestServer(app) as server:
+            follow = GitOpsSource(url=str(server.make_url("/shop.git")), branch="main", path=path)
+            place = folder / f"work{len([*folder.iterdir()])}"
+            place.mkdir()
+            return await fetch_project(FetchProjectRequest(stack="shop", follow=follow, **wanted), place)
+
+
+@pytest.fixture
+def repository(tmp_path: Path) -> HttpRepository:
+    made = HttpRepository(tmp_path / "shop")
+    made.commit(
+        {"deploy/compose.yaml": COMPOSE_FILE, "deploy/.env": "TAG=1\n", "deploy/web.env": "A=1\n", "conf": "one"}
+    )
+    return made
+
+
+async def test_project_is_read_from_the_latest_commit(repository: HttpRepository, tmp_path: Path) -> None:
+    found = await repository.look(tmp_path)
+    assert found.commit == repository.git("rev-parse", "HEAD")
+    assert found.deployment is not None
+    assert found.deployment.project["services"] == {
+        "web": {
+            "image": "web:1",
+            "environment": {"A": "1", "TAG": "1", "HOME": None},
+            "secrets": ["key"],
+            "configs": ["conf"],
+            "deploy": {"labels": {COMPOSE_MODE_LABEL: "true"}, "restart_policy": {"condition": "none"}},
+        }
+    }
+    assert found.deployment.contents == {"configs.conf": b"one"}
+    assert await repository.look(tmp_path, known=found.commit) == FetchProjectResponse(commit=found.commit)
+
+
+@pytest.mark.parametrize(
+    ("key", "authorization"),
+    [(b"hush\n", "basic eC1hY2Nlc3MtdG9rZW46aHVzaA=="), (b"deploy:hush\n", "basic ZGVwbG95Omh1c2g=")],
+)
+async def test_token_authenticates_to_the_repository(
+    repository: HttpRepository, tmp_path: Path, key: bytes, authorization: str
+) -> None:
+    repository.authorization = authorization
+    with pytest.raises(InvalidArgument, match=r"asking http://.*could not read Username"):
+        await repository.look(tmp_path)
+    assert (await repository.look(tmp_path, key=key)).deployment
+
+
+async def test_ssh_key_authenticates_and_host_key_is_pinned(
+    repository: HttpRepository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    program = tmp_path / "bin" / "ssh"
+    program.parent.mkdir()
+    program.write_text(FAKE_SSH_SCRIPT)
+    program.chmod(0o700)
+    monkeypatch.setenv("PATH", f"{program.parent}:/usr/bin:/bin")
+    follow = GitOpsSource(url=f"git@git.example:{repository.folder}", path="deploy/compose.yaml")
+
+    async def fetch_with_key(number: int, key: bytes, hosts: str = "") -> FetchProjectResponse:
+        (tmp_path / str(number)).mkdir()
+        return await fetch_project(
+            FetchProjectRequest(stack="shop", follow=follow, key=key, hosts=hosts), tmp_path / str(number)
+        )
+
+    found = await fetch_with_key(1, b"the key\n")
+    assert (found.deployment is not None, found.hosts) == (True, "the host\n")
+    for number, key, hosts, sentence in (
+        (2, b"another", found.hosts, "denied"),
+        (3, b"", found.hosts, "needs an SSH key"),
+        (4, b"the key", "another host", "shows another SSH key than at first"),
+    ):
+        with pytest.raises(InvalidArgument, match=sentence):
+            await fetch_with_key(number, key, hosts)
+
+
+@pytest.mark.parametrize(
+    ("text", "sentence"),
+    [
+        ("services:\n  a:\n    build: .", "c.yaml, line 3: services.a.build: the cluster builds no images"),
+        ("services:\n  a: {image: x, volumes: ['./site:/site']}", "./site is a folder beside the file"),
+        ("services:\n  a: {image: x, volumes: ['~root/x:/x']}", "~root/x is a folder beside the file"),
+        ("services:\n  a: {image: x, env_file: /etc/passwd}", "c.yaml, line 2: services.a: cannot read"),
+        ("services: {a: {image: x, configs: [c]}}\nconfigs: {c: {file: ./link}}", "cannot read ./link"),
+        ("services: {a: {image: x, configs: [c]}}\nconfigs: {c: {file: ../../../../etc/passwd}}", "No such file"),
+        ("services: {a: {image: x, configs: [c]}}\nconfigs: {c: {file: ~root/x}}", "No such file"),
+        (
+            "services: {a: {image: x, secrets: [c]}}\nsecrets: {c: {environment: PATH}}",
+            "the environment variable PATH is not set",
+        ),
+        ("services: {a: {image: x, profiles: [p]}}", "c.yaml, line 1: services: each has a profile"),
+        ("services: [", "c.yaml, line 1: [ or { is not closed"),
+    ],
+)
+async def test_invalid_or_unsafe_projects_are_rejected(
+    repository: HttpRepository, tmp_path: Path, text: str, sentence: str
+) -> None:
+    """This includes every kind of reference to files on the host."""
+    (repository.folder / "link").symlink_to("/etc/passwd")
+    repository.commit({"c.yaml": text})
+    with pytest.raises(InvalidArgument) as caught:
+        await repository.look(tmp_path, "c.yaml")
+    assert sentence in caught.value.message
+
+
+async def test_files_in_other_encodings_are_read(repository: HttpRepository, tmp_path: Path) -> None:
+    (repository.folder / "wide.yaml").write_bytes("services: {a: {image: x}}".encode("utf-16"))
+    repository.commit({})
+    assert (await repository.look(tmp_path, "wide.yaml")).deployment
+
+
+async def test_missing_branch_is_reported(repository: HttpRepository, tmp_path: Path) -> None:
+    await asyncio.to_thread(repository.git, "branch", "-m", "other")
+    await asyncio.to_thread(repository.git, "update-server-info")
+    with pytest.raises(InvalidArgument, match="has no 'main'"):
+        await repository.look(tmp_path)

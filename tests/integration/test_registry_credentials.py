@@ -1,0 +1,104 @@
+"""Tests registry credentials stored in the cluster, which let services pull on every node without their own credentials."""
+
+import json
+import os
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from common.api.parse import parse_header
+from common.errors import ShoalError
+from manager.controllers.registry_credentials import credential_helper
+from tests.harness.cluster import DaemonCluster, daemon_cluster
+from tests.harness.daemon import Daemon
+from tests.harness.images import busybox_archive
+from tests.harness.ports import free_port
+from tests.harness.registry import docker_registry
+from tests.harness.wait import until
+
+PASSWORD = "sesame-open-wide"
+
+
+@pytest.fixture(scope="module")
+def made() -> Iterator[DaemonCluster]:
+    with daemon_cluster(1, 1) as formed:
+        yield formed
+
+
+def is_running(manager: Daemon, service: str) -> bool:
+    tasks = manager.ask("/tasks", filters={"service": [service], "desired-state": ["running"]})
+    return [task["Status"]["State"] for task in tasks] == ["running"]
+
+
+def task_errors(manager: Daemon, service: str) -> str:
+    return manager.docker("service", "ps", "--no-trunc", "--format", "{{.Error}}", service)
+
+
+def test_services_pull_with_cluster_credentials_on_any_node(
+    made: DaemonCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    manager, worker = made.daemons
+    port = free_port()
+    place = f"localhost:{port}"
+    create = ("service", "create", "-d", "--constraint", f"node.id=={made.node_id(worker)}", "--stop-signal", "KILL")
+    with (
+        docker_registry(manager, port, account=("me", PASSWORD)),
+        docker_registry(worker, port, account=("me", PASSWORD)),
+    ):
+        monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path / "mine"))
+        for one in made.daemons:
+            one.docker("load", "-i", str(busybox_archive()))
+            one.docker("tag", "busybox:latest", f"{place}/app:1")
+            assert one.shoal("login", "-u", "me", "--password-stdin", place, stdin=PASSWORD).returncode == 0
+            assert one.shoal("push", f"{place}/app:1").returncode == 0
+            one.docker("rmi", f"{place}/app:1", "busybox:latest")
+        monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path / "nobodys"))
+        manager.docker(*create, "--name", "without", f"{place}/app:1", "sleep", "100000")
+        until(lambda: "access denied" in task_errors(manager, "without"), "nobody may pull it")
+
+        wrong = manager.shoal("registry", "login", "-u", "me", "--password-stdin", place, stdin="wrong")
+        assert (wrong.returncode, "the registry refused the user name or password" in wrong.stderr) == (1, True)
+        right = manager.shoal("registry", "login", "-u", "me", "--password-stdin", place, stdin=PASSWORD)
+        assert (right.returncode, place in right.stdout) == (0, True), right.stderr
+        (listed,) = (json.loads(line) for line in manager.shoal("registry", "accounts", "--json").stdout.splitlines())
+        assert (listed["Registry"], listed["Username"], listed["Status"]) == (place, "me", "ok")
+
+        manager.docker(*create, "--name", "app", f"{place}/app:1", "sleep", "100000")
+        assert "@sha256:" in manager.docker("service", "inspect", "app"), "its digest is known"
+        for name in ("app", "without"):
+            until(partial(is_running, manager, name), "it runs")
+        for one in made.daemons:
+            files = [file for file in one.root.rglob("*") if file.is_file()]
+            assert not [file for file in files if PASSWORD.encode() in file.read_bytes()]
+        assert manager.shoal("registry", "logout", place).returncode == 0
+        assert manager.shoal("registry", "accounts", "-q").stdout == ""
+        manager.docker("service", "rm", "app", "without")
+
+
+async def test_credential_helper_runs_unprivileged_with_only_its_own_variables(
+    open_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    program = open_path / "docker-credential-cloud"
+    program.write_text(
+        "#!/bin/sh\nread server\n"
+        '[ "$1" = get ] || exit 3\n'
+        '[ "$KEY" = wrong ] && { echo no role; exit 1; }\n'
+        '[ "$KEY" = silent ] && exec sleep 1000\n'
+        'touch "$HOME/cache" || exit 4\n'
+        """printf '{"ServerURL":"%s","Username":"%s","Secret":"%s"}' "$server" "$(id -u)$(id -G)" "$KEY$OTHERS" """
+    )
+    program.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{open_path}:{os.environ['PATH']}")
+    monkeypatch.setenv("OTHERS", "hush")
+    account = parse_header(
+        await credential_helper.fetch_credentials("cloud", "docker.io", {"KEY": "key"}), dict[str, str]
+    )
+    user = str(credential_helper.HELPER_UID)
+    assert account == {"username": user + user, "password": "key", "serveraddress": "docker.io"}
+    with pytest.raises(ShoalError, match="docker-credential-cloud failed: no role"):
+        await credential_helper.fetch_credentials("cloud", "docker.io", {"KEY": "wrong"})
+    monkeypatch.setattr(credential_helper, "HELPER_TIMEOUT", 0.2)
+    with pytest.raises(ShoalError, match="did not answer within"):
+        await credential_helper.fetch_credentials("cloud", "docker.io", {"KEY": "silent"})

@@ -1,0 +1,153 @@
+"""Tests registry blob replication while nodes fail, return and are removed: no decision loses data, and placement converges."""
+
+import random
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from msgspec.structs import replace
+
+from common.model import Cluster, Node, NodeStatus, RegistryBlob, RegistryConfig, RegistryContent
+from common.protocol.registry_api import HeldContent
+from manager.loops.base import Requeue
+from manager.loops.blob_replication import BlobReplicationLoop
+from manager.loops.workqueue import WorkQueue
+from manager.registry.mutations import record_fetched_blobs
+from manager.store.base import Delete, Put
+from manager.store.memory_log import MemoryLog
+from manager.store.store import StateStore, open_store
+
+NODE_DOWN_TIMEOUT = 60
+DIGESTS = [f"sha256:{n:064}" for n in range(6)]
+
+
+class ReplicationWorld:
+    """Simulates the nodes. `has` maps each digest to the nodes that actually store it, including nodes that are down."""
+
+    def __init__(self, store: StateStore, seed: int, copies: int) -> None:
+        self.store = store
+        self.random = random.Random(seed)
+        self.copies = copies
+        self.now = datetime(2024, 1, 1, tzinfo=UTC)
+        self.has: dict[str, set[str]] = {digest: set() for digest in DIGESTS}
+        self._queue = WorkQueue([BlobReplicationLoop()])
+
+    def clock(self) -> datetime:
+        return self.now
+
+    async def begin(self) -> None:
+        config = RegistryConfig(copies=self.copies, patience=NODE_DOWN_TIMEOUT)
+        await self.store.commit([Put(Cluster(id="c", registry=config))])
+        for number in range(5):
+            await self.add_node(f"n{number}")
+        for digest in DIGESTS:
+            blob = RegistryBlob(id=f"app@{digest}", repository="app", digest=digest, content=digest, size=1)
+            content = RegistryContent(id=digest, size=1, holders=["n0"])
+            await self.store.commit([Put(blob), Put(content)])
+            self.has[digest].add("n0")
+        self._queue.start(self.store.view())
+
+    async def add_node(self, id: str) -> None:
+        await self.store.commit([Put(Node(id=id, status=NodeStatus(state="ready")))])
+
+    async def decide(self) -> None:
+        """Run the replication loop, then let the ready nodes fetch or delete blobs accordingly."""
+        events = self.store.watch()
+        while (batch := self._queue.next_batch(self.store.view())) is not None:
+            await self.store.commit(batch.changes)
+            if batch.changes:
+                self._queue.observe(await anext(events))
+        for content in list(self.store.view().all(RegistryContent)):
+            await self._follow(content, events)
+
+    async def _follow(self, content: RegistryContent, events: object) -> None:
+        up = {node.id for node in self.store.view().all(Node) if node.status.state == "ready"}
+        has = self.has[content.id]
+        for id in sorted(up):
+            if id in content.wanted and (has & up or id in has) and self.random.random() < 0.7:
+                has.add(id)
+                changes = record_fetched_blobs(self.store.view(), HeldContent(node_id=id, digests=[content.id]))
+                await self.store.commit(changes)
+                if changes:
+                    self._queue.observe(await anext(events))  # type: ignore[call-overload]
+            elif id not in content.wanted:
+                has.discard(id)
+
+    async def step(self) -> None:
+        """Remove a random node, or toggle it between ready and down."""
+        nodes = list(self.store.view().all(Node))
+        node = self.random.choice(nodes)
+        change: Put | Delete
+        if self.random.random() < 0.1 and len(nodes) > 3 and await self._spare(node.id):
+            change = Delete(node)
+            for has in self.has.values():
+                has.discard(node.id)
+        else:
+            state = "down" if node.status.state == "ready" else "ready"
+            change = Put(replace(node, status=NodeStatus(state=state)))
+        events = self.store.watch()
+        await self.store.commit([change])
+        self._queue.observe(await anext(events))
+        self.now += timedelta(seconds=self.random.choice((1, 30, 90)))
+
+    async def _spare(self, id: str) -> bool:
+        """Return whether the node can be removed without losing the only replica of a blob."""
+        return all(has - {id} for has in self.has.values())
+
+    def check(self) -> None:
+        assert all(self.has.values()), "bytes were lost though no node with them was removed"
+
+    async def heal(self) -> None:
+        events = self.store.watch()
+        for node in list(self.store.view().all(Node)):
+            if node.status.state != "ready":
+                await self.store.commit([Put(replace(node, status=NodeStatus(state="ready")))])
+                self._queue.observe(await anext(events))
+        for _ in range(40):
+            self.now += timedelta(seconds=1)
+            await self.decide()
+
+
+@pytest.mark.parametrize("copies", [1, 2, 3])
+@pytest.mark.parametrize("seed", range(15))
+async def test_node_churn_loses_no_blobs_and_converges(seed: int, copies: int) -> None:
+    clock = [datetime(2024, 1, 1, tzinfo=UTC)]
+    async with open_store(MemoryLog(), lambda: clock[0]) as store:
+        world = ReplicationWorld(store, seed, copies)
+        await world.begin()
+        for _ in range(40):
+            await world.decide()
+            world.check()
+            await world.step()
+            clock[0] = world.now
+        await world.heal()
+        world.check()
+        nodes = store.view().count(Node)
+        for content in store.view().all(RegistryContent):
+            assert len(content.wanted) == min(copies, nodes)
+            assert set(content.holders) == set(content.wanted) <= world.has[content.id]
+
+
+async def test_blobs_of_down_node_are_rereplicated_only_after_timeout() -> None:
+    now = [datetime(2024, 1, 1, tzinfo=UTC)]
+    async with open_store(MemoryLog(), lambda: now[0]) as store:
+        world = ReplicationWorld(store, 0, 2)
+        await world.begin()
+        await store.commit(
+            [
+                Put(replace(content, holders=["n0", "n1"], wanted=["n0", "n1"]))
+                for content in store.view().all(RegistryContent)
+            ]
+        )
+        node = store.view().get(Node, "n1")
+        assert node is not None
+        await store.commit([Put(replace(node, status=NodeStatus(state="down")))])
+        due = now[0] + timedelta(seconds=NODE_DOWN_TIMEOUT)
+        assert BlobReplicationLoop().reconcile(store.view(), "node:n1") == [Requeue("node:n1", due)]
+        now[0] = due
+        changes = BlobReplicationLoop().reconcile(store.view(), "node:n1")
+        assert len(changes) == len(DIGESTS)
+        for change in changes:
+            assert isinstance(change, Put)
+            assert isinstance(change.object, RegistryContent)
+            assert {"n0", "n1"} < set(change.object.wanted)
+            assert len(change.object.wanted) == 3

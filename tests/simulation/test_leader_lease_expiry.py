@@ -1,0 +1,146 @@
+"""Tests that no leader-only component spins and starves a busy event loop, whenever the leader's lease expires."""
+
+import asyncio
+import re
+from collections.abc import Callable, Coroutine
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+from msgspec import msgpack
+
+import manager
+from common.errors import Unavailable
+from common.model import GitOpsSource, Receiver, ReceiverSpec, RegistryAccount, RegistryAccountSpec, Stack, StackSpec
+from manager.api.context import Context
+from manager.controllers.autoscale.autoscaler import Autoscaler
+from manager.controllers.certificates.controller import CertificateController
+from manager.controllers.gitops import GitOpsController
+from manager.controllers.members import MembershipController, StandaloneGroup
+from manager.controllers.notifications.destination import Destination
+from manager.controllers.notifications.notifier import Notifier
+from manager.controllers.registry_credentials.refresher import CredentialRefresher
+from manager.dispatcher.dispatcher import Dispatcher
+from manager.dispatcher.heartbeat_acks import HeartbeatAcks
+from manager.loops.all import all_loops
+from manager.loops.driver import LoopDriver
+from manager.state.bootstrap import bootstrap_changes
+from manager.state.cluster_credentials import RegistryLogin
+from manager.state.cluster_credentials import seal_registry_login as sealed_login
+from manager.state.vault import Vault
+from manager.store.base import Put
+from manager.store.etcd.applier import LogApplier as Replica
+from manager.store.etcd.compactor import Compactor
+from manager.store.etcd.election import Election
+from manager.store.etcd.keys import KeyLayout
+from manager.store.log import not_leader_error
+from manager.store.memory_log import MemoryLog
+from manager.store.store import StateStore, open_store
+from tests.harness.virtual_time import VirtualTimeLoop, run
+
+NODE = "node0"
+KEYS = KeyLayout("/shoal/x")
+VAULT = Vault(bytes(32))
+LEADERSHIP_LOOP_PATTERN = re.compile(r"while True:\n(?:(?!.*\bdef ).*\n)*?.*leadership\(True\)")
+LEASE_COUNT, LEASE_DURATION = 30, 10.0  # number of leases, and seconds per lease
+
+
+class LeasedLog(MemoryLog):
+    """Models lease-based leadership, as with etcd, where the lease can expire by the clock before its timer fires."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.election: Any = Election(None, KEYS, NODE, "10.0.0.1:2377", 4)  # type: ignore[arg-type]
+
+    def lead(self, seconds: float) -> None:
+        """Become leader as the election does, with a lease that is never renewed."""
+        loop, election = asyncio.get_running_loop(), self.election
+        election._lease_deadline = loop.time() + seconds
+        election._timer = loop.call_at(election._lease_deadline, election._step_down)
+        election._fencing_token = 1
+        election._is_following.clear()
+        election._is_leading.set()
+
+    def is_leader(self) -> bool:
+        return bool(self.election.fencing_token())
+
+    async def wait_for_leadership(self, wanted: bool) -> None:
+        await self.election.wait_for_leadership(wanted)
+
+    async def propose(self, data: bytes, *, leading: bool = False) -> int:
+        if leading and not self.is_leader():
+            raise not_leader_error()
+        return await super().propose(data, leading=leading)
+
+
+class UnavailableRemote:
+    """Stands in for every remote dependency. Each call increments `asked` and raises Unavailable."""
+
+    def __init__(self) -> None:
+        self.asked = 0
+
+    async def __call__(self, *_: object, **__: object) -> Any:
+        self.asked += 1
+        raise Unavailable("no answer")
+
+    txn = __call__
+
+
+def leader_components(
+    store: StateStore, log: LeasedLog, loop: VirtualTimeLoop, away: UnavailableRemote
+) -> dict[str, Callable[[], Coroutine[Any, Any, None]]]:
+    """Return the entry point of each leader-only component, keyed by its module path."""
+    client: Any = away
+    context = Context(store, Dispatcher(store, clock=loop.time), VAULT, StandaloneGroup(NODE), NODE, [])
+    replica = Replica(client, KEYS, store._machine, lambda *_: None)  # type: ignore[arg-type]
+    replica.index = 1  # a snapshot is due
+    return {
+        "autoscale/autoscaler.py": Autoscaler(store, context.dispatcher.query_loads).run,
+        "certificates/certifier.py": CertificateController(context).run,
+        "dispatcher/certainty.py": HeartbeatAcks(store, loop.time).run,
+        "dispatcher/liveness.py": context.dispatcher.run,
+        "etcd/compactor.py": partial(Compactor(client, KEYS, log.election, store._machine, 1, 1).run, replica),  # type: ignore[arg-type]
+        "following.py": GitOpsController(context, away, loop.time).run,
+        "logins/keeper.py": CredentialRefresher(context, away, clock=loop.time).run,
+        "loops/driver.py": LoopDriver(store, all_loops(vault=VAULT)).run,
+        "members.py": MembershipController(store, StandaloneGroup(NODE), clock=loop.time).run,
+        "notices/messenger.py": Notifier(context, away, loop.time).run,
+    }
+
+
+def modules_awaiting_leadership() -> set[str]:
+    """Return the manager modules that wait for leadership in a loop."""
+    folder = Path(manager.__file__).parent
+    files = {str(file.relative_to(folder)): file.read_text() for file in folder.rglob("*.py")}
+    return {name for name, text in files.items() if LEADERSHIP_LOOP_PATTERN.search(text)}
+
+
+@pytest.mark.parametrize("seed_", range(3))
+def test_lease_expiry_at_any_time_does_not_starve_event_loop(seed_: int) -> None:
+    random = Random(seed_)
+
+    async def run_leases(loop: VirtualTimeLoop) -> None:
+        log, away = LeasedLog(), UnavailableRemote()
+        async with open_store(log) as store, asyncio.TaskGroup() as group:
+            await store.commit(bootstrap_changes(store.view(), NODE, []))
+            sealed = VAULT.seal("r", msgpack.encode(Destination(address="https://192.0.2.1/")))
+            receiver = Receiver(id="r", spec=ReceiverSpec(name="ops", form="webhook", after=0), sealed=sealed)
+            stack = Stack(id="s", spec=StackSpec(name="shop"), follow=GitOpsSource(url="https://192.0.2.1/shop.git"))
+            account = RegistryAccount(
+                id="a", spec=RegistryAccountSpec(name="192.0.2.1"), sealed=sealed_login(VAULT, "a", RegistryLogin())
+            )
+            await store.commit([Put(receiver), Put(stack), Put(account)])
+            work = leader_components(store, log, loop, away)
+            assert work.keys() == modules_awaiting_leadership(), "each of them has to be tried here"
+            tasks = [group.create_task(each(), name=name) for name, each in work.items()]
+            for _ in range(LEASE_COUNT):
+                log.lead(LEASE_DURATION)
+                await log.wait_for_leadership(False)
+                await asyncio.sleep(1.0)
+            assert away.asked > LEASE_COUNT, "they work while they lead"
+            for task in tasks:
+                task.cancel()
+
+    run(run_leases, late=lambda: random.uniform(0.0, LEASE_DURATION) if random.random() < 0.01 else 0.0)

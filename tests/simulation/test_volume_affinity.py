@@ -1,0 +1,229 @@
+"""Tests that tasks deployed by `shoal up` stay on the node that has their volumes when nodes fail, in virtual time."""
+
+import pytest
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.model import Cluster, ContainerSpec, Node, Service, ServiceMode, ServiceSpec, TaskSpec, VolumeHome
+from common.model.node import EngineDescription
+from common.model.service import Global, Replicated, UpdateConfig
+from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Driver, Mount, VolumeOptions
+from manager.state.volumes import find_stranded_volumes
+from manager.store.base import Delete, Put
+from tests.simulation.cluster import Simulation
+
+
+@pytest.fixture
+def cluster() -> Simulation:
+    made = Simulation()
+    for number in range(3):
+        made.add_node(f"node{number}")
+    return made
+
+
+def spec(
+    count: int = 1, volume: str = "shop_data", labels: dict[str, str] | None = None, **options: object
+) -> ServiceSpec:
+    mount = Mount(type="volume", source=volume, target="/data", volume_options=VolumeOptions(**options))  # type: ignore[arg-type]
+    template = TaskSpec(container_spec=ContainerSpec(image="db:1", mounts=[mount]))
+    mode = ServiceMode(replicated=Replicated(replicas=count))
+    return ServiceSpec(
+        name="db", labels={COMPOSE_MODE_LABEL: ""} if labels is None else labels, task_template=template, mode=mode
+    )
+
+
+def running_nodes(cluster: Simulation, service: str = "db") -> set[str]:
+    return {task.node_id for task in cluster.running(service)}
+
+
+def report_volumes(cluster: Simulation, **volumes: list[str]) -> None:
+    """Set the volumes that each named node reports."""
+    for id, names in volumes.items():
+        node = cluster.view.get(Node, id)
+        assert node is not None
+        cluster.commit(Put(replace(node, description=replace(node.description, volumes=names))))
+
+
+def take_node_down(cluster: Simulation, node: str) -> None:
+    cluster.set_node(node, state="down")
+    cluster.advance(60)
+    cluster.work()
+
+
+def test_a_task_waits_for_the_node_with_its_data(cluster: Simulation) -> None:
+    cluster.create("db", spec())
+    cluster.work()
+    (home,) = running_nodes(cluster)
+    report_volumes(
+        cluster, **{f"node{number}": ["shop_data"] if f"node{number}" == home else [] for number in range(3)}
+    )
+    take_node_down(cluster, home)
+    assert running_nodes(cluster) <= {home}
+    (waiting,) = [task for task in cluster.tasks("db") if not task.node_id]
+    assert f"volume shop_data is on node {home}, which is down" in waiting.status.err
+    cluster.set_node(home, state="ready")
+    cluster.work()
+    assert running_nodes(cluster) == {home}
+
+
+def test_all_tasks_that_mount_a_volume_run_on_its_primary(cluster: Simulation) -> None:
+    """This holds even if all tasks are created together, before the volume exists on any node."""
+    cluster.create("db", spec(3))
+    cluster.create("backup", replace(spec(2), name="backup"))
+    cluster.work()
+    assert len(running_nodes(cluster) | running_nodes(cluster, "backup")) == 1
+    (home,) = cluster.view.all(VolumeHome)
+    assert (home.spec.name, home.number) == ("shop_data", 1)
+
+
+def test_per_slot_volumes_are_placed_independently(cluster: Simulation) -> None:
+    cluster.create("db", spec(3, "data-{{.Task.Slot}}"))
+    cluster.work()
+    before = {task.slot: task.node_id for task in cluster.running("db")}
+    assert len({*before.values()}) == 3
+    report_volumes(cluster, **{node: [f"data-{slot}"] for slot, node in before.items()})
+    for task in cluster.running("db"):
+        cluster.commit(Put(replace(task, desired_state="shutdown")))  # type: ignore[arg-type]
+    cluster.work()
+    assert {task.slot: task.node_id for task in cluster.running("db")} == before
+
+
+@pytest.mark.parametrize(
+    "free",
+    [
+        spec(3, labels={}),
+        spec(3, driver_config=Driver(name="local", options={"type": "nfs"})),
+        spec(3, volume="{{.Node.ID}}"),
+    ],
+)
+def test_swarm_nfs_and_per_node_volumes_do_not_pin_tasks(cluster: Simulation, free: ServiceSpec) -> None:
+    cluster.create("db", free)
+    cluster.work()
+    assert len(running_nodes(cluster)) == 3
+    assert [*cluster.view.all(VolumeHome)] == []
+
+
+def test_volume_that_may_start_empty_does_not_pin_tasks(cluster: Simulation) -> None:
+    mount = Mount(
+        type="volume", source="cache", target="/c", volume_options=VolumeOptions(labels={EMPTY_LABEL: EMPTY_ALLOWED})
+    )
+    template = TaskSpec(container_spec=ContainerSpec(image="db:1", mounts=[mount]))
+    cluster.create("db", replace(spec(3), task_template=template))
+    cluster.work()
+    assert len(running_nodes(cluster)) == 3
+
+
+def test_global_services_have_data_on_each_node(cluster: Simulation) -> None:
+    cluster.create("db", replace(spec(), mode=ServiceMode(global_=Global())))
+    cluster.work()
+    assert len(running_nodes(cluster)) == 3
+
+
+def test_task_runs_on_node_with_preexisting_volume(cluster: Simulation) -> None:
+    report_volumes(cluster, node0=[], node1=["shop_data"], node2=[])
+    cluster.create("db", spec())
+    cluster.work()
+    assert running_nodes(cluster) == {"node1"}
+
+
+def test_removing_primary_node_places_volume_on_another_node(cluster: Simulation) -> None:
+    cluster.create("db", spec())
+    cluster.work()
+    (home,) = running_nodes(cluster)
+    take_node_down(cluster, home)
+    node = cluster.view.get(Node, home)
+    assert node is not None
+    cluster.commit(Delete(node))
+    cluster.advance(60)
+    (other,) = running_nodes(cluster)
+    assert other != home
+    (known,) = cluster.view.all(VolumeHome)
+    assert (known.node_id, known.number) == (other, 2)
+    assert cluster.view.get(Service, "db") is not None
+
+
+def test_no_placement_is_recorded_while_an_older_manager_exists(cluster: Simulation) -> None:
+    """An older manager could not apply a log that contains placement records."""
+    old = cluster.view.get(Node, "node0")
+    assert old is not None
+    engine = EngineDescription(engine_version="1")
+    description = replace(old.description, task_fields=[], engine=engine)
+    cluster.commit(Put(replace(old, spec=replace(old.spec, role="manager"), description=description)))
+    cluster.create("db", spec())
+    cluster.work()
+    assert len(running_nodes(cluster)) == 1
+    assert cluster.view.count(VolumeHome) == 0
+
+
+def test_tasks_follow_reported_volumes_while_an_older_manager_exists(cluster: Simulation) -> None:
+    """Until all managers are upgraded, scheduling relies on the volumes that nodes report."""
+    node = cluster.view.get(Node, "node0")
+    assert node is not None
+    old = replace(node.description, engine=EngineDescription(engine_version="29.7.0"), task_fields=[])
+    cluster.commit(Put(replace(node, spec=replace(node.spec, role="manager"), description=old)))
+    report_volumes(cluster, node1=["shop_data"])
+    cluster.create("db", spec())
+    cluster.work()
+    assert [*cluster.view.all(VolumeHome)] == []
+    assert running_nodes(cluster) == {"node1"}
+
+
+def test_swarm_service_tasks_prefer_node_with_their_volume(cluster: Simulation) -> None:
+    """The preference applies at creation and on updates, but tasks do not wait for the node if it is down."""
+    report_volumes(cluster, node0=[], node1=["shop_data"], node2=[])
+    cluster.create("db", spec(labels={}))
+    cluster.work()
+    assert running_nodes(cluster) == {"node1"}
+    cluster.update("db", replace(spec(labels={}), task_template=replace(spec().task_template, force_update=1)))
+    cluster.advance(30)
+    assert running_nodes(cluster) == {"node1"}
+    take_node_down(cluster, "node1")
+    assert running_nodes(cluster) <= {"node0", "node2"}
+    assert len(running_nodes(cluster)) == 1
+    (found,) = [
+        (task.slot, name, node.id) for task, name, node in find_stranded_volumes(cluster.view, cluster.service("db"))
+    ]
+    assert found == (1, "shop_data", "node1")
+
+
+def test_swarm_service_replicas_spread_despite_existing_volume(cluster: Simulation) -> None:
+    report_volumes(cluster, node0=[], node1=["shop_data"], node2=[])
+    cluster.create("db", spec(3, labels={}))
+    cluster.work()
+    assert len(running_nodes(cluster)) == 3
+
+
+def test_cluster_setting_pins_all_services_to_their_volumes(cluster: Simulation) -> None:
+    (known,) = cluster.view.all(Cluster)
+    cluster.commit(Put(replace(known, homes=True)))
+    cluster.create("db", spec(3, labels={}))
+    cluster.work()
+    assert len(running_nodes(cluster)) == 1
+
+
+@pytest.mark.parametrize(("homes", "at_once"), [(False, 2), (True, 0)])
+def test_enabling_volume_placement_forces_stop_first_updates(cluster: Simulation, homes: bool, at_once: int) -> None:
+    first = replace(spec(labels={}), update_config=UpdateConfig(order="start-first"))
+    cluster.create("db", first)
+    cluster.work()
+    (known,), (old,) = cluster.view.all(Cluster), cluster.running("db")
+    cluster.commit(Put(replace(known, homes=homes)))
+    cluster.respecify("db", replace(first, task_template=replace(first.task_template, force_update=1)))
+    cluster.settle()
+    assert sum(task.desired_state == "running" for task in cluster.tasks("db")) == at_once
+    cluster.work()
+    assert [task.id != old.id for task in cluster.running("db")] == [True]
+
+
+def test_task_waits_for_node_lost_before_reporting_new_volume(cluster: Simulation) -> None:
+    report_volumes(cluster, node0=[], node1=[], node2=[])
+    cluster.create("db", spec())
+    cluster.work()
+    (home,) = running_nodes(cluster)
+    cluster.set_node(home, state="down")
+    cluster.advance(60)
+    assert running_nodes(cluster) <= {home}
+    report_volumes(cluster, **{home: ["shop_data"]})
+    cluster.set_node(home, state="ready")
+    cluster.advance(60)
+    assert running_nodes(cluster) == {home}

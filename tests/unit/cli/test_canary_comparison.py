@@ -1,0 +1,29 @@
+"""Tests the table that compares an update's canary tasks with the other tasks."""
+
+from typing import Any
+
+from cli.service.canary import comparison_rows
+
+SINCE = "2026-01-01T00:01:00Z"
+
+
+def task(id: str, slot: int, minute: int, state: str = "running") -> dict[str, Any]:
+    at = f"2026-01-01T00:0{minute}:00Z"
+    wish = "running" if state == "running" else "shutdown"
+    return {"ID": id, "Slot": slot, "CreatedAt": at, "DesiredState": wish, "Status": {"State": state, "Timestamp": at}}
+
+
+def test_rows_show_tasks_failures_and_mean_usage_per_version() -> None:
+    tasks = [
+        task("a", 1, 0, "failed"),
+        task("b", 1, 2, "failed"),
+        task("c", 1, 3),
+        task("d", 2, 0),
+        task("e", 3, 0),
+    ]
+    used = {"c": [0.5, 2 << 20], "d": [0.1, 1 << 20], "e": [0.3, 3 << 20]}
+    assert comparison_rows(tasks, {"b", "c"}, used, SINCE)[1:] == [
+        ("new", "1", "1", "1", "50.0%", "2MiB"),
+        ("before", "2", "0", "0", "20.0%", "2MiB"),
+    ]
+    assert comparison_rows(tasks[:1], set(), {}, SINCE)[2] == ("before", "0", "0", "0", "--", "--")

@@ -1,0 +1,124 @@
+"""Tests mutual TLS between nodes in memory: authentication, peer identity and reloading roots in a running server."""
+
+import ssl
+from datetime import timedelta
+
+import pytest
+from msgspec.structs import replace
+
+from common.errors import Unavailable
+from common.identity import Identity
+from common.identity.tls import SERVER_NAME, Peer, Tls, peer_from_certificate, pinned_context
+from common.protocol.users_api import SERVER_OU, USER_OU
+from tests.harness.identities import RootIssuer
+from tests.harness.manager import CLUSTER, issue_identity, manager
+
+
+class HandshakeFailed(Exception):
+    """Raised if either side aborts the handshake."""
+
+
+def perform_handshake(server: ssl.SSLContext, client: ssl.SSLContext, name: str = SERVER_NAME) -> Peer | None:
+    """Perform a handshake in memory and return the peer as the server sees it. Raises HandshakeFailed."""
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    near = client.wrap_bio(down, up, server_hostname=name)
+    far = server.wrap_bio(up, down, server_side=True)
+    done = set()
+    for _ in range(6):
+        for side in (near, far):
+            try:
+                side.do_handshake()
+                done.add(side)
+            except ssl.SSLWantReadError:
+                pass
+            except ssl.SSLError as error:
+                raise HandshakeFailed(str(error)) from error
+    assert len(done) == 2
+    certificate = far.getpeercert()
+    found = peer_from_certificate(certificate) if certificate else None
+    return found and replace(found, begin=0.0)
+
+
+def test_peer_is_identified_by_its_certificate() -> None:
+    root = RootIssuer()
+    server = Tls(root.identity("node0"))
+    assert perform_handshake(server.server, Tls(root.identity("node1", "worker")).client) == Peer(
+        "node1", "worker", "cluster0"
+    )
+    assert perform_handshake(server.server, server.client) == Peer("node0", "manager", "cluster0")
+    assert perform_handshake(server.server, pinned_context(root.pem)) is None
+
+
+@pytest.mark.parametrize(
+    ("identity", "sentence"),
+    [
+        (RootIssuer("stranger").identity("node1"), "unknown ca|verify failed"),
+        (RootIssuer().identity("node1", life=timedelta(seconds=-5)), "verify failed|expired"),
+    ],
+)
+def test_untrusted_client_fails_the_handshake(identity: Identity, sentence: str) -> None:
+    root = RootIssuer()
+    with pytest.raises(HandshakeFailed, match=sentence):
+        perform_handshake(Tls(root.identity("node0")).server, Tls(replace(identity, roots=root.pem)).client)
+
+
+def test_an_expired_certificate_is_refused() -> None:
+    root = RootIssuer()
+    with pytest.raises(HandshakeFailed, match="expired"):
+        perform_handshake(
+            Tls(root.identity("node0")).server, Tls(root.identity("node1", life=timedelta(seconds=-5))).client
+        )
+
+
+def test_worker_certificate_cannot_authenticate_as_manager_server() -> None:
+    root = RootIssuer()
+    with pytest.raises(HandshakeFailed, match="mismatch"):
+        perform_handshake(Tls(root.identity("node0", "worker")).server, Tls(root.identity("node1")).client)
+
+
+def test_a_server_with_another_root_is_refused() -> None:
+    with pytest.raises(HandshakeFailed, match="verify failed"):
+        perform_handshake(Tls(RootIssuer().identity("node0")).server, pinned_context(RootIssuer().pem))
+
+
+def test_reloading_changes_the_roots_of_a_running_server() -> None:
+    old, new = RootIssuer("old"), RootIssuer("new")
+    tls = Tls(old.identity("node0"))
+    listening = tls.server  # the context from before the reload
+    late, early = Tls(old.identity("late", roots=[new.pem])), Tls(new.identity("early", roots=[old.pem]))
+    with pytest.raises(HandshakeFailed):
+        perform_handshake(listening, early.client)
+    tls.reload(old.identity("node0", roots=[new.pem]))
+    assert perform_handshake(listening, early.client) == Peer("early", "manager", "cluster0")
+    assert perform_handshake(listening, late.client) == Peer("late", "manager", "cluster0")
+    tls.reload(new.identity("node0"))
+    assert perform_handshake(listening, early.client) is not None
+    assert perform_handshake(listening, pinned_context(new.pem)) is None
+    with pytest.raises(HandshakeFailed):
+        perform_handshake(listening, late.client)
+    with pytest.raises(HandshakeFailed):
+        perform_handshake(listening, pinned_context(old.pem))
+
+
+def test_tls_requires_a_certificate_with_matching_key() -> None:
+    with pytest.raises(Unavailable, match="no certificate"):
+        Tls(Identity(node_id="a"))
+    one, other = RootIssuer().identity("a"), RootIssuer().identity("b")
+    with pytest.raises(Unavailable, match="cannot be used"):
+        Tls(replace(one, keys=other.keys))
+
+
+async def test_user_and_api_certificates_cannot_impersonate_a_node() -> None:
+    """User and API server certificates come from the same CA as node certificates."""
+    async with manager() as chief:
+        server, client = chief.tls.server, chief.tls.client
+        user = issue_identity(chief, Peer("manager0", USER_OU, CLUSTER), timedelta(days=1))
+        api = issue_identity(chief, Peer("manager0", SERVER_OU, CLUSTER), timedelta(days=1))
+        assert perform_handshake(server, Tls(user).client) is None
+        for identity in (user, api):
+            with pytest.raises(HandshakeFailed, match=r"Hostname mismatch|purpose"):
+                perform_handshake(Tls(identity).server, client)
+        with pytest.raises(HandshakeFailed, match="purpose"):
+            perform_handshake(Tls(user).server, chief.tls.nodes)
+        with pytest.raises(HandshakeFailed, match="purpose"):
+            perform_handshake(server, Tls(api).client)

@@ -1,0 +1,92 @@
+"""Serves the manager API from an in-memory store for endpoint tests, without workers or background control loops."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from itertools import chain
+from typing import Any
+
+import msgspec
+from aiohttp.test_utils import TestClient, TestServer
+
+from common.api.parse import parse_header
+from common.errors import Unauthorized
+from manager.api.context import Context
+from manager.api.routes import routes
+from manager.api.server import create_local_app
+from manager.controllers.certificates.endpoints import WebSettingsApi
+from manager.controllers.members import StandaloneGroup
+from manager.controllers.registry_credentials.endpoints import RegistryCredentialsApi
+from manager.dispatcher.dispatcher import Dispatcher
+from manager.loops.all import all_loops
+from manager.loops.workqueue import WorkQueue
+from manager.state.bootstrap import bootstrap_changes
+from manager.state.vault import Vault
+from manager.store.memory_log import MemoryLog
+from manager.store.store import StateStore, open_store
+
+NODE = "node0"
+POOLS = ["10.0.0.0/8"]
+
+
+class Api:
+    """Wraps a client for the API. `call` returns (status, decoded body), and `settle` runs all control loops until they converge."""
+
+    def __init__(self, store: StateStore, client: TestClient[Any, Any], vault: Vault) -> None:
+        self.store = store
+        self.vault = vault
+        self.client = client
+
+    async def call(
+        self, method: str, path: str, body: object = None, headers: dict[str, str] | None = None, **params: str
+    ) -> tuple[int, Any]:
+        data = None if body is None else msgspec.json.encode(body)
+        headers = {"Content-Type": "application/json", **(headers or {})}
+        async with self.client.request(method, path, data=data, params=params, headers=headers) as response:
+            raw = await response.read()
+            return response.status, msgspec.json.decode(raw) if raw else None
+
+    async def get(self, path: str, **params: str) -> Any:
+        status, answer = await self.call("GET", path, **params)
+        assert status == 200, answer
+        return answer
+
+    async def post(self, path: str, body: object, headers: dict[str, str] | None = None, **params: str) -> Any:
+        status, answer = await self.call("POST", path, body, headers, **params)
+        assert status in (200, 201), answer
+        return answer
+
+    async def refused(
+        self, method: str, path: str, body: object = None, headers: dict[str, str] | None = None, **params: str
+    ) -> tuple[int, str]:
+        status, answer = await self.call(method, path, body, headers, **params)
+        assert status >= 400, answer
+        return status, answer["message"]
+
+    async def settle(self) -> None:
+        queue = WorkQueue(all_loops())
+        queue.start(self.store.view())
+        events = self.store.watch()
+        while (batch := queue.next_batch(self.store.view())) is not None:
+            await self.store.commit(batch.changes)
+            queue.observe(await anext(events))
+
+
+async def fake_registry_login(header: str) -> str:
+    """Accept all registry credentials except those with the password "wrong"."""
+    if parse_header(header, dict[str, str]).get("password") == "wrong":
+        raise Unauthorized("the registry refused the user name or password")
+    return ""
+
+
+@asynccontextmanager
+async def open_manager_api() -> AsyncIterator[Api]:
+    async with open_store(MemoryLog()) as store:
+        await store.commit(bootstrap_changes(store.view(), NODE, POOLS))
+        vault = Vault(bytes(32))
+        context = Context(store, Dispatcher(store), vault, StandaloneGroup(NODE), NODE, POOLS)
+        further = WebSettingsApi(context), RegistryCredentialsApi(context, fake_registry_login)
+        every = [*routes(context), *chain.from_iterable(part.routes() for part in further)]
+        async with TestClient(TestServer(create_local_app(every, store))) as client:
+            made = Api(store, client, vault)
+            await made.settle()
+            yield made

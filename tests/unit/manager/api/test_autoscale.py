@@ -1,0 +1,104 @@
+"""Tests the autoscaling API: rule validation and ownership of the replica count."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from common.model import Node, Service
+from common.model.service import ScalingStatus
+from manager.state.scale import with_replica_count
+from manager.store.base import Put
+from tests.unit.manager.api.api import Api
+from tests.unit.manager.api.test_services import create_and_settle, current_service_version, make_service_spec
+
+RULE = {"Min": 2, "Max": 10, "CPU": 70}
+
+
+def autoscaled_fields(replicas: int = 1, **more: Any) -> dict[str, Any]:
+    return {"Mode": {"Replicated": {"Replicas": replicas}}, "Autoscale": RULE, **more}
+
+
+async def replica_count(manager: Api, id: str) -> int:
+    found: int = (await manager.get(f"/services/{id}"))["Spec"]["Mode"]["Replicated"]["Replicas"]
+    return found
+
+
+async def simulate_autoscale(manager: Api, id: str, tasks: int) -> None:
+    """Change the replica count as the autoscaler does."""
+    service = manager.store.view().get(Service, id)
+    assert service is not None
+    scaled = replace(service, spec=with_replica_count(service.spec, tasks), scaled_at=service.version.index)
+    await manager.store.commit([Put(replace(scaled, scaling=ScalingStatus(before=2, why="CPU at 140%, wanted 70%")))])
+
+
+@pytest.mark.parametrize(
+    ("change", "sentence"),
+    [
+        ({"Autoscale": {**RULE, "Max": 1}}, "from 2 to 1 tasks"),
+        ({"Autoscale": {**RULE, "Min": 0}}, "without tasks, only a url or a web address can say"),
+        (
+            {"Autoscale": {"Min": 0}, "Web": [{"Host": "a.example.com", "Port": 443, "Tls": "passthrough"}]},
+            "bring no task back",
+        ),
+        ({"Autoscale": {"Max": 3, "CPU": 5, "Metric": "jobs"}}, "needs the url that says it"),
+        ({"Autoscale": {"Max": 3, "URL": "http://queue/n"}}, "for how much of the number"),
+        ({"Autoscale": {"Max": 3, "URL": "ftp://queue/n", "PerTask": 1}}, "is no address"),
+        ({"Autoscale": {"Max": 3, "URL": "http://queue:x/n", "PerTask": 1}}, "Port could not be cast"),
+        ({"Autoscale": {"Max": 3, "URL": "http://queue/n", "PerTask": 1}}, "queue has to be on a network"),
+        ({"Autoscale": {"Max": 3, "URL": "http://localhost/", "PerTask": 1, "Metric": "a b"}}, "invalid metric 'a b'"),
+        ({"Autoscale": {"Min": 0, "Max": 3, "URL": "http://localhost/", "PerTask": 1}}, "none answers at localhost"),
+        ({"Autoscale": {"Max": 3}}, "say what tasks should use"),
+        ({"Autoscale": {"Max": 3, "CPU": 10001}}, "10001% is more than 10000%"),
+        ({"Autoscale": {"Max": 3, "Memory": 80}}, "memory=80% of what?"),
+        ({"Mode": {"Global": {}}}, "only replicated services"),
+    ],
+)
+async def test_invalid_rules_are_rejected(manager: Api, change: dict[str, Any], sentence: str) -> None:
+    status, said = await manager.refused(
+        "POST", "/services/create", make_service_spec(**{**autoscaled_fields(), **change})
+    )
+    assert status == 400
+    assert sentence in said
+
+
+async def test_initial_replica_count_is_clamped_to_the_rule(manager: Api) -> None:
+    for name, given, found in (("a", 1, 2), ("b", 5, 5), ("c", 50, 10)):
+        answer = await manager.post("/services/create", make_service_spec(name, **autoscaled_fields(given)))
+        assert await replica_count(manager, answer["ID"]) == found
+
+
+async def test_manual_scaling_is_rejected_and_stale_counts_are_ignored(manager: Api) -> None:
+    id = await create_and_settle(manager, **autoscaled_fields())
+    seen = await current_service_version(manager, id)
+    await simulate_autoscale(manager, id, 4)
+    await manager.post(
+        f"/services/{id}/update", make_service_spec(**autoscaled_fields(2, Labels={"a": "b"})), version=seen
+    )
+    assert await replica_count(manager, id) == 4
+    seen = await current_service_version(manager, id)
+    status, said = await manager.refused(
+        "POST", f"/services/{id}/update", make_service_spec(**autoscaled_fields(7)), version=seen
+    )
+    assert (status, "follows the load, from 2 to 10" in said) == (409, True)
+    await manager.post(f"/services/{id}/update", {}, version=seen, rollback="previous")
+    assert await replica_count(manager, id) == 4
+
+
+async def test_docker_client_update_preserves_the_rule(manager: Api) -> None:
+    id = await create_and_settle(manager, **autoscaled_fields())
+    given = {name: value for name, value in make_service_spec(**autoscaled_fields(2)).items() if name != "Autoscale"}
+    await manager.post(f"/services/{id}/update", given, version=await current_service_version(manager, id))
+    assert (await manager.get(f"/services/{id}"))["Spec"]["Autoscale"] == RULE
+
+
+async def test_autoscaling_is_rejected_while_a_manager_lacks_support(manager: Api) -> None:
+    [node] = manager.store.view().all(Node)
+    engine = replace(node.description.engine, engine_version="0.1")
+    older = replace(node.description, task_fields=["domainname"], engine=engine, hostname="old")
+    await manager.store.commit([Put(replace(node, description=older))])
+    status, said = await manager.refused("POST", "/services/create", make_service_spec(**autoscaled_fields()))
+    assert (status, said) == (
+        409,
+        "manager old is of an earlier release, which knows no services that follow the load: upgrade it first",
+    )

@@ -1,0 +1,31 @@
+"""Tests the rebalancing API."""
+
+from msgspec.structs import replace
+
+from common.model import Cluster, Node
+from common.model.feature_gates import REBALANCING
+from manager.api.balance import PATH
+from manager.store.base import Put
+from tests.unit.manager.api.api import Api
+
+
+async def test_rebalancing_runs_on_demand_and_can_stay_enabled(manager: Api) -> None:
+    assert await manager.get(PATH, plan="1") == {"Always": False, "UnderWay": False, "Moves": []}
+    assert await manager.call("POST", PATH, {"Now": True, "Always": True}) == (204, None)
+    assert await manager.get(PATH) == {"Always": True, "UnderWay": True}
+    await manager.settle()
+    assert await manager.get(PATH) == {"Always": True, "UnderWay": False}
+    assert await manager.call("POST", PATH, {"Always": False}) == (204, None)
+    assert await manager.get(PATH) == {"Always": False, "UnderWay": False}
+    assert "ebalanc" not in str(await manager.get("/swarm")), "Docker's clients do not know it"
+
+
+async def test_rebalancing_is_rejected_while_a_manager_lacks_support(manager: Api) -> None:
+    (node,) = manager.store.view().all(Node)
+    engine = replace(node.description.engine, engine_version="1+shoal.0.1.0")
+    known = [field for field in node.description.task_fields if field != REBALANCING]
+    description = replace(node.description, hostname="old", engine=engine, task_fields=known)
+    await manager.store.commit([Put(replace(node, description=description))])
+    status, said = await manager.refused("POST", PATH, {"Now": True})
+    assert (status, said) == (409, "manager old is of an earlier release, which knows no rebalancing: upgrade it first")
+    assert all(cluster.rebalancing is None for cluster in manager.store.view().all(Cluster))

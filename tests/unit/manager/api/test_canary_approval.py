@@ -1,0 +1,135 @@
+"""Tests the API for canary updates that wait for approval."""
+
+from datetime import timedelta
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from common.model import Node, NodeDescription, Service, Task, TaskState, TaskStatus
+from common.model.node import EngineDescription
+from manager.api.events import change_events
+from manager.api.summaries import summarize_service
+from manager.controllers.notifications.alert_rules import resolution_message, service_alerts
+from manager.state.canary import promote_canary
+from manager.store.base import ObjectChange, Put
+from tests.unit.manager.api.api import Api
+from tests.unit.manager.api.test_services import create_and_settle, current_service_version, make_service_spec
+
+PATH = "/shoal/v1/cluster/services/web/approve"
+AGENT = {"User-Agent": "shoal"}
+CANARY = {"Canary": {"Tasks": 1}, "Mode": {"Replicated": {"Replicas": 2}}}
+
+
+def template_with_image(image: str) -> dict[str, Any]:
+    return {"TaskTemplate": {"ContainerSpec": {"Image": image}}}
+
+
+async def converge_tasks(manager: Api) -> None:
+    """Move all tasks to their desired state, and backdate them so that they appear stable for a minute."""
+    for _ in range(4):
+        await manager.settle()
+        view = manager.store.view()
+        tasks = [
+            replace(task, settled_at=task.settled_at and view.now - timedelta(minutes=1)) for task in view.all(Task)
+        ]
+        ends = {
+            task.id: TaskState.SHUTDOWN if task.desired_state is TaskState.SHUTDOWN else TaskState.RUNNING
+            for task in tasks
+        }
+        changes = [replace(t, status=TaskStatus(state=ends[t.id], timestamp=view.now)) for t in tasks]
+        await manager.store.commit([Put(task) for task in changes])
+    await manager.settle()
+
+
+async def update_service(manager: Api, agent: str = "shoal", **given: Any) -> None:
+    seen = await current_service_version(manager, "web")
+    await manager.post("/services/web/update", make_service_spec(**given), {"User-Agent": agent}, version=seen)
+
+
+async def start_pending_canary(manager: Api) -> None:
+    await create_and_settle(manager, **CANARY, **template_with_image("x:1"))
+    await converge_tasks(manager)
+    await update_service(manager, **CANARY, **template_with_image("x:2"))
+    await converge_tasks(manager)
+
+
+async def test_approval_resumes_the_paused_update(manager: Api) -> None:
+    await start_pending_canary(manager)
+    found = await manager.get("/services/web")
+    assert found["UpdateStatus"]["State"] == "paused"
+    assert "shoal service approve web" in found["UpdateStatus"]["Message"]
+    assert await manager.call("POST", PATH, version=str(found["Version"]["Index"])) == (204, None)
+    assert (await manager.get("/services/web"))["UpdateStatus"]["State"] == "updating"
+    said = "no update of service web waits for approval"
+    assert await manager.refused("POST", PATH) == (409, said)
+
+
+async def test_pending_approval_is_reported_everywhere(manager: Api) -> None:
+    """The pending approval appears in the doctor, notifications, the dashboard, events and plans."""
+    await start_pending_canary(manager)
+    view = manager.store.view()
+    [service] = view.all(Service)
+    [fault] = service_alerts(view, service)
+    assert (fault.key, fault.text) == ("updates web", "an update of service web waits for approval")
+    assert "shoal service approve web" in fault.next
+    assert resolution_message(view, fault, ()) == ""
+    shown = summarize_service(view, service)
+    assert (shown.trial and shown.trial.asked, shown.health.state) == (True, "well")
+    after = promote_canary(service, view.now)
+    [event] = change_events(ObjectChange(service, after))
+    assert event["Actor"]["Attributes"] == {
+        "name": "web",
+        "updatestate.new": "updating",
+        "updatestate.old": "paused",
+        "approval.new": "",
+        "approval.old": "awaited",
+    }
+    await manager.store.commit([Put(after)])
+    assert resolution_message(manager.store.view(), fault, ()) == "the update of service web waits for nobody any more"
+    plan = await manager.post(
+        f"{PATH.rpartition('/')[0]}/plan", make_service_spec(**CANARY, **template_with_image("x:3")), AGENT
+    )
+    assert (plan["Steps"][0]["Restarts"], plan["Steps"][0]["First"]) == (2, 1)
+
+
+async def test_approval_of_superseded_version_is_rejected(manager: Api) -> None:
+    await start_pending_canary(manager)
+    seen = await current_service_version(manager, "web")
+    await update_service(manager, **CANARY, **template_with_image("x:3"))
+    assert (await manager.call("POST", PATH, version=seen))[0] == 409
+
+
+async def test_docker_client_update_preserves_canary_settings(manager: Api) -> None:
+    await create_and_settle(manager, **CANARY, **template_with_image("x:1"))
+    await update_service(
+        manager, agent="Docker-Client/28.0.0 (linux)", Mode=CANARY["Mode"], **template_with_image("x:2")
+    )
+    assert (await manager.get("/services/web"))["Spec"]["Canary"] == {"Tasks": 1}
+
+
+async def test_canary_is_rejected_while_a_manager_lacks_support(manager: Api) -> None:
+    await create_and_settle(manager)
+    [node] = manager.store.view().all(Node)
+    old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
+    await manager.store.commit([Put(replace(node, description=old))])
+    told = "manager old is of an earlier release, which knows no updates with a canary: upgrade it first"
+    seen = await current_service_version(manager, "web")
+    assert await manager.refused("POST", "/services/web/update", make_service_spec(**CANARY), AGENT, version=seen) == (
+        409,
+        told,
+    )
+    assert next(iter(manager.store.view().all(Service))).spec.canary is None
+
+
+@pytest.mark.parametrize(
+    ("given", "said"),
+    [
+        ({"Canary": {"Quiet": 1}}, "needs update-canary"),
+        ({"Canary": {"Tasks": 1, "Quiet": -1}}, "cannot be negative"),
+        ({"Canary": {"Tasks": 1}, "Mode": {"GlobalJob": {}}}, "updates of a job have no canary"),
+    ],
+)
+async def test_invalid_canary_settings_are_rejected(manager: Api, given: dict[str, Any], said: str) -> None:
+    status, message = await manager.refused("POST", "/services/create", make_service_spec(**given))
+    assert (status, said in message) == (400, True), message

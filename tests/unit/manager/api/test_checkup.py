@@ -1,0 +1,262 @@
+"""Tests the doctor's cluster-wide checks and how a manager interprets a node's report."""
+
+import socket
+from collections.abc import Iterable
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from msgspec.structs import replace
+
+from common.model import (
+    Node,
+    NodeDescription,
+    NodeSpec,
+    NodeStatus,
+    Receiver,
+    ReceiverSpec,
+    RegistryContent,
+    Service,
+    ServiceSpec,
+    UpdateStatus,
+    WebCertificate,
+    WebCertificateSpec,
+    WebRoute,
+)
+from common.model.node import EngineDescription, ManagerStatus
+from common.protocol.checkup import (
+    CLUSTER_CHECKUP_PATH,
+    ERROR,
+    MEMBERSHIP,
+    REPAIRED,
+    UNKNOWN,
+    WARNING,
+    Finding,
+    clock_skew_findings,
+    sort_findings,
+)
+from common.protocol.doctor import FORWARDING_BLOCKED, Difference
+from common.protocol.wire import NetworkReport
+from manager.api import cluster_checks as checks
+from manager.api.cluster_checks import ClusterState
+from manager.api.doctor import check_peer_port, findings_from_report
+from manager.store.base import Put, StoredObject
+from manager.store.memory_log import MemoryLog
+from manager.store.store import open_store
+from tests.harness.ports import free_port
+from tests.unit.manager.api.api import NODE, Api
+
+
+def make_node(
+    name: str, *, version: str = "1", state: str = "ready", manages: str = "", ports: Iterable[str] = ()
+) -> Node:
+    """Return a node. If `manages` is set, the node is a manager with that reachability."""
+    engine = EngineDescription(engine_version=f"29.0+shoal.{version}")
+    return Node(
+        id=name,
+        spec=NodeSpec(role="manager" if manages else "worker"),
+        description=NodeDescription(hostname=name, engine=engine, taken_ports=[*ports]),
+        status=NodeStatus(state=state, message="heartbeat failure" if state == "down" else ""),
+        manager_status=ManagerStatus(reachability=manages) if manages else None,
+    )
+
+
+async def run_check(
+    check: checks.Check, *objects: StoredObject, leads: bool = True, votes: bool = True
+) -> list[Finding]:
+    async with open_store(MemoryLog()) as store:
+        await store.commit([Put(one) for one in objects])
+        return [*check(ClusterState(store.view(), leads, votes))]
+
+
+def make_managers(*reachable: bool) -> list[Node]:
+    return [make_node(f"m{n}", manages="reachable" if well else "unreachable") for n, well in enumerate(reachable)]
+
+
+@pytest.mark.parametrize(
+    ("nodes", "level", "text"),
+    [
+        (make_managers(True), "", ""),
+        (make_managers(True, True, True), "", ""),
+        (make_managers(True, True), WARNING, "if one of the two managers fails, nothing can be changed any more"),
+        ([*make_managers(True), make_node("a"), make_node("b")], WARNING, "if the only manager fails,"),
+        (make_managers(True, True, False), ERROR, "1 of 3 managers cannot be reached (m2): if one more fails, nothing"),
+        (
+            make_managers(True, True, True, True, False),
+            WARNING,
+            "1 of 5 managers cannot be reached (m4): 1 more may fail",
+        ),
+    ],
+)
+async def test_quorum_risk_is_reported(nodes: list[Node], level: str, text: str) -> None:
+    told = await run_check(checks.quorum, *nodes)
+    assert [one.level for one in told] == ([level] if level else [])
+    assert all(one.text.startswith(text) and one.next for one in told)
+    assert await run_check(checks.quorum, *nodes, votes=False) == []
+
+
+async def test_missing_leader_is_an_error() -> None:
+    assert await run_check(checks.leader) == []
+    (one,) = await run_check(checks.leader, leads=False)
+    assert (one.level, one.text) == (ERROR, checks.NO_LEADER_MESSAGE)
+
+
+@pytest.mark.parametrize(
+    ("check", "bad", "level", "text"),
+    [
+        (checks.nodes, make_node("b", state="down"), ERROR, "this node is down: heartbeat failure"),
+        (
+            checks.versions,
+            make_node("b", version="2"),
+            WARNING,
+            "the nodes run different versions of Shoal: 1 on a; 2 on b",
+        ),
+        (checks.ports, make_node("b", ports=["22/tcp"]), WARNING, "another program uses port 22/tcp on node b: "),
+        (
+            checks.services,
+            Service(id="s", spec=ServiceSpec(name="web"), update_status=UpdateStatus(state="paused", message="exit 1")),
+            WARNING,
+            "service web runs 0 of 1 tasks: exit 1",
+        ),
+        (
+            checks.registry,
+            RegistryContent(id="sha256:1", size=1, wanted=["a"]),
+            WARNING,
+            "blobs of the cluster's registry that are on fewer nodes than they should be: 1",
+        ),
+    ],
+)
+async def test_cluster_check_reports_problem_with_next_step(
+    check: checks.Check, bad: StoredObject, level: str, text: str
+) -> None:
+    assert await run_check(check, make_node("a")) == []
+    (one,) = await run_check(check, make_node("a"), bad)
+    assert one.level == level
+    assert one.text.startswith(text)
+    assert one.next
+
+
+@pytest.mark.parametrize(
+    ("lost", "steps"),
+    [
+        (make_node("b", state="down"), "`shoal node rm b`"),
+        (make_node("b", state="down", manages="unreachable"), "`shoal node demote b`, then `shoal node rm b`"),
+        (
+            replace(make_node("a", state="down"), id="other"),
+            "`shoal node rm other`",
+        ),  # same hostname, as after a restore
+    ],
+)
+async def test_down_node_finding_suggests_removal_commands(lost: Node, steps: str) -> None:
+    (one,) = await run_check(checks.nodes, make_node("a"), lost)
+    assert one.next.endswith(f"if it is lost, {steps}")
+
+
+def test_membership_errors_are_listed_first() -> None:
+    quorum, out = (
+        Finding(level=ERROR, topic=topic, text="", node=at) for topic, at in (("quorum", ""), (MEMBERSHIP, "a"))
+    )
+    assert sort_findings([quorum, out]) == [out, quorum]
+
+
+async def test_downgraded_manager_is_reported_if_it_lacks_a_feature_in_use() -> None:
+    old, receiver = make_node("b", manages="unreachable"), Receiver(id="r", spec=ReceiverSpec(name="ops"))
+    assert await run_check(checks.releases, make_node("a", manages="reachable"), old) == []
+    (one,) = await run_check(checks.releases, make_node("a", manages="reachable"), old, receiver)
+    assert (one.level, one.node) == (ERROR, "b")
+    assert "knows no receivers of messages (ops)" in one.text
+
+
+async def test_overlay_subnet_overlapping_host_network_is_reported(manager: Api) -> None:
+    view = manager.store.view()
+    assert [*checks.addresses(ClusterState(view))] == []
+    await manager.post(
+        "/networks/create", {"Name": "app", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}]}}
+    )
+    await manager.store.commit([Put(Node(id="b", description=NodeDescription(hostname="b", subnets=["10.9.0.0/16"])))])
+    (one,) = checks.addresses(ClusterState(manager.store.view()))
+    assert (one.level, one.node) == (WARNING, "b")
+    assert "network app has 10.9.0.0/24" in one.text
+
+
+@pytest.mark.parametrize(
+    ("ahead", "behind", "level", "text"),
+    [
+        (1.9, -1.9, "", ""),
+        (-30.0, -30.0, "", ""),
+        (3.0, -3.0, WARNING, "the clock of this node is 3 seconds ahead of the manager's"),
+        (-400.0, 400.0, ERROR, "the clock of this node is 400 seconds behind the manager's"),
+    ],
+)
+def test_clock_skew_is_reported(ahead: float, behind: float, level: str, text: str) -> None:
+    assert [(one.level, one.text) for one in clock_skew_findings(ahead, behind)] == ([(level, text)] if level else [])
+
+
+def test_node_report_is_converted_to_findings() -> None:
+    def levels(**fields: object) -> list[tuple[str, str]]:
+        report = NetworkReport(**({"id": "x", "began": 100.0, "ended": 101.0} | fields))  # type: ignore[arg-type]
+        return [(one.level, one.topic) for one in findings_from_report(report, 100.0, 101.0)]
+
+    own = Finding(level=WARNING, topic="disk", text="full")
+    wrong, right = (Difference(thing="bridge", text="is missing", repaired=done) for done in (False, True))
+    wall = Difference(thing=f"{FORWARDING_BLOCKED} in chain FORWARD", text="should not be there")
+    assert levels() == []
+    assert levels(findings=[own]) == [(WARNING, "disk")]
+    assert levels(differences=[wrong, right, wall]) == [(ERROR, "network"), (REPAIRED, "network"), (ERROR, "firewall")]
+    assert levels(error="it hangs") == [(UNKNOWN, "network")]
+    assert levels(began=0.0, ended=0.0) == [(UNKNOWN, "versions")]
+    assert levels(began=90.0, ended=91.0) == [(WARNING, "clock")]
+
+
+async def test_node_without_session_is_reported_as_unresponsive(manager: Api) -> None:
+    answer = await manager.post(CLUSTER_CHECKUP_PATH, {"Repair": True})
+    assert (answer["nodes"], answer["findings"]) == ([], [])
+    assert [*answer["silent"]] == [NODE]
+    assert answer["silent"][NODE]["text"] == "this node could not be asked: there is no other manager"
+
+
+async def test_closed_node_port_is_reported() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        assert await check_peer_port(f"127.0.0.1:{server.getsockname()[1]}") == []
+    assert await check_peer_port("") == []
+    port = free_port()
+    (one,) = await check_peer_port(f"127.0.0.1:{port}")
+    assert one.level == WARNING
+    assert one.text.startswith(f"the manager has no connection to port {port} of this node: ")
+    assert one.next.startswith(f"nothing listens at 127.0.0.1:{port}: "), "no port has to be opened for that"
+
+
+def make_certificate(name: str, *, since: int, until: int, trouble: str = "") -> WebCertificate:
+    """Return a certificate. `since` and `until` are in days from now."""
+    begin, end = (datetime.now(UTC) + timedelta(days=days) for days in (since, until))
+    spec = WebCertificateSpec(name=name, names=[name])
+    return WebCertificate(id=name, spec=spec, chain="pem", since=begin, until=end, trouble=trouble)
+
+
+async def test_route_certificate_and_proxy_failures_are_reported() -> None:
+    away = make_node("away")
+    away = replace(away, description=replace(away.description, web="nginx uses port 443"))
+    soon = make_certificate("b.example", since=-80, until=10, trouble="no DNS")
+    late = make_certificate("c.example", since=-90, until=-1, trouble="refused")
+    early = make_certificate("d.example", since=-10, until=80, trouble="no DNS")
+    never = WebCertificate(id="a", spec=WebCertificateSpec(name="a.example", names=["a.example"]), trouble="no answer")
+    given = [away, soon, early, make_certificate("e.example", since=-80, until=10)]
+    assert await run_check(checks.web, *given) == [], "nobody chose an address"
+    given.append(Service(id="s", spec=ServiceSpec(name="web", web=[WebRoute(host="a.example")])))
+
+    certificates, leads = await run_check(checks.web, *given)
+    assert (certificates.level, leads.node, leads.text) == (
+        WARNING,
+        "away",
+        "it does not lead to web addresses: nginx uses port 443",
+    )
+    ends = f"{soon.until:%Y-%m-%d}"
+    assert (
+        certificates.text == f"web addresses get no new certificate (b.example); the first one ends on {ends}: no DNS"
+    )
+    for further, state in (
+        (late, f"they have none since {late.until:%Y-%m-%d}: refused"),
+        (never, "they have none yet: no answer"),
+    ):
+        given.append(further)
+        worst, _ = await run_check(checks.web, *given)
+        assert (worst.level, worst.text.partition("; ")[2]) == (ERROR, state)

@@ -1,0 +1,102 @@
+"""Tests service dependencies through the API."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from common.api.parse import parse_object
+from common.model import Node, NodeStatus, Service, ServiceSpec
+from manager.state.health import describe_service_wait
+from manager.store.base import Put
+from tests.unit.manager.api.api import Api
+
+Json = dict[str, Any]
+DOCKER = {"User-Agent": "Docker-Client/28.2.2 (linux)"}
+
+
+def dependent_spec(name: str, *needs: str, **more: Any) -> Json:
+    template = {"ContainerSpec": {"Image": "busybox"}}
+    labels = {"com.docker.stack.namespace": "shop"}
+    return {
+        "Name": f"shop_{name}",
+        "Labels": labels,
+        "TaskTemplate": template,
+        "DependsOn": [{"Service": service, **more} for service in needs],
+    }
+
+
+async def test_task_reports_awaited_dependency_and_internal_fields_are_hidden(manager: Api) -> None:
+    (node,) = manager.store.view().all(Node)
+    await manager.store.commit([Put(replace(node, status=NodeStatus(state="ready")))])
+    await manager.post("/services/create", dependent_spec("web", "db", Condition="healthy"))
+    await manager.post("/services/create", dependent_spec("db"))
+    await manager.settle()
+    [task] = await manager.get("/tasks", filters='{"service":["shop_web"]}')
+    assert (task["DesiredState"], task["Status"]["Err"]) == ("ready", "waits for db to be healthy")
+    shown = await manager.get("/services/shop_web")
+    assert shown["Spec"]["DependsOn"] == [{"Service": "db", "Condition": "healthy"}]
+    assert not {"Cleared", "Followed"} & shown.keys()
+
+
+async def test_update_status_reports_awaited_dependency(manager: Api) -> None:
+    await manager.post("/services/create", dependent_spec("web"))
+    await manager.settle()
+    seen = str((await manager.get("/services/shop_web"))["Version"]["Index"])
+    changed = dependent_spec("web", "db") | {"TaskTemplate": {"ContainerSpec": {"Image": "busybox:2"}}}
+    await manager.post("/services/shop_web/update", changed, headers={"User-Agent": "shoal"}, version=seen)
+    await manager.settle()
+    status = (await manager.get("/services/shop_web"))["UpdateStatus"]
+    assert (status["State"], status["Message"]) == ("updating", "waits for db, which does not exist: create it")
+
+
+async def test_docker_client_update_preserves_dependencies(manager: Api) -> None:
+    await manager.post("/services/create", dependent_spec("web", "db"))
+    seen = str((await manager.get("/services/shop_web"))["Version"]["Index"])
+    await manager.post("/services/shop_web/update", dependent_spec("web"), headers=DOCKER, version=seen)
+    assert (await manager.get("/services/shop_web"))["Spec"]["DependsOn"] == [{"Service": "db"}]
+
+
+async def test_dependency_cycle_is_reported(manager: Api) -> None:
+    for name, needs in (("web", "api"), ("api", "db"), ("db", "web")):
+        await manager.post("/services/create", dependent_spec(name, needs))
+    service = next(iter(manager.store.view().find(Service, "name", "shop_db")))
+    assert describe_service_wait(manager.store.view(), service) == (
+        "waits for itself: it depends on shop_web, which depends on shop_api, which depends on shop_db. "
+        "Take one of them out of depends_on"
+    )
+
+
+@pytest.mark.parametrize(
+    ("needs", "sentence"),
+    [
+        ([{"Service": "db", "Condition": "ready"}], "invalid condition 'ready' of db: use started, healthy, completed"),
+        ([{"Service": "db"}, {"Service": "db"}], "DependsOn names db 2 times"),
+        ([{}], "DependsOn needs the names of services"),
+    ],
+)
+async def test_invalid_dependencies_are_rejected(manager: Api, needs: list[Json], sentence: str) -> None:
+    status, message = await manager.refused("POST", "/services/create", dependent_spec("web") | {"DependsOn": needs})
+    assert (status, sentence in message) == (400, True), message
+
+
+async def test_wait_reason_is_bounded_for_long_dependency_chains(manager: Api) -> None:
+    rows = [(f"s{number}", f"s{number - 1}") for number in range(1, 600)] + [
+        ("b", "c"),
+        ("c", "b"),
+        ("a", "b"),
+        ("s0", "x"),
+    ]
+    services = [
+        Service(id=name, cleared=(-1, -1), spec=parse_object(dependent_spec(name, needs), ServiceSpec))
+        for name, needs in rows
+    ]
+    await manager.store.commit([Put(service) for service in services])
+    view = manager.store.view()
+    told = {service.id: describe_service_wait(view, service) for service in services}
+    assert told["s2"] == "waits for s1 to start: waits for s0 to start: waits for x, which does not exist: create it"
+    assert told["s599"] == "waits for s598 to start"
+    assert told["a"] == (
+        "waits for b to start: waits for itself: it depends on shop_c, which depends on shop_b. "
+        "Take one of them out of depends_on"
+    )

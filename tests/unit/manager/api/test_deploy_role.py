@@ -1,0 +1,401 @@
+"""Tests what a user with the deploy role can see and change. All requests go through the manager API."""
+
+from typing import Any
+from unittest.mock import MagicMock
+
+import pytest
+from msgspec.structs import replace
+
+from common.auth import caller, role_permissions
+from common.auth.caller import FORWARDED_HEADER, Caller
+from common.compose.names import STACK_LABEL
+from common.model import ContainerSpec, Node, Service, User, UserSpec
+from common.model.feature_gates import CONTAINER_EXTENSIONS
+from common.model.node import AttachedContainer
+from manager.state.scoped_view import ScopedView
+from manager.store.base import KINDS, Put
+from manager.validation.confinement import ALLOWED_CONTAINER_VALUES
+from tests.unit.manager.api.api import Api
+from tests.unit.manager.api.test_stacks import PATH as STACKS
+from tests.unit.manager.api.test_stacks import deploy_request, project
+
+ALICE = Caller("alice", "deploy", ("shop",))
+
+
+@pytest.fixture
+def alice() -> dict[str, str]:
+    """Return the headers of Alice's requests, as forwarded by her node."""
+    caller.set_caller(ALICE)
+    found = caller.caller_headers() | {FORWARDED_HEADER: "1.50", "User-Agent": "shoal"}
+    caller.set_caller(caller.DAEMON)
+    return found
+
+
+def stack_service_spec(
+    name: str = "shop_web", stack: str = "shop", task: dict[str, Any] | None = None, **container: Any
+) -> dict[str, Any]:
+    template = {"ContainerSpec": {"Image": "busybox", **container}, **(task or {})}
+    return {"Name": name, "Labels": {STACK_LABEL: stack} if stack else {}, "TaskTemplate": template}
+
+
+@pytest.mark.parametrize(
+    ("container", "sentence"),
+    [
+        ({"Mounts": [{"Type": "bind", "Source": "/etc", "Target": "/x"}]}, "may not mount /etc of the node"),
+        ({"Mounts": [{"Type": "volume", "Source": "blog_data", "Target": "/x"}]}, "may not use volume blog_data"),
+        ({"Mounts": [{"Type": "volume", "Source": "shop_eu_data", "Target": "/x"}]}, "may not use volume shop_eu_data"),
+        ({"Mounts": [{"Type": "volume", "Source": "shop_{{.Task.Slot}}", "Target": "/x"}]}, "may not use volume"),
+        (
+            {
+                "Mounts": [
+                    {
+                        "Type": "volume",
+                        "Source": "shop_x",
+                        "Target": "/x",
+                        "VolumeOptions": {"DriverConfig": {"Name": "local", "Options": {"o": "bind", "device": "/"}}},
+                    }
+                ]
+            },
+            "can name a folder or a disk of the node",
+        ),
+        ({"Privileged": True}, "may not have privileged"),
+        ({"CapabilityAdd": ["NET_RAW", "SYS_ADMIN"]}, "may not have the capabilities CAP_SYS_ADMIN"),
+        ({"CapabilityAdd": ["all"]}, "may not have the capabilities CAP_ALL"),
+        ({"Devices": [{"PathOnHost": "/dev/sda"}]}, "may not have devices"),
+        ({"PidMode": "host"}, "may not have pid mode host"),
+        ({"IpcMode": "host"}, "may not have ipc mode host"),
+        ({"UsernsMode": "host"}, "may not have userns mode host"),
+        ({"SecurityOpt": ["seccomp=unconfined"]}, "may not have the security options"),
+        ({"Privileges": {"Seccomp": {"Mode": "unconfined"}}}, "may not change the seccomp profile"),
+        ({"PostStart": [{"Command": ["id"], "Privileged": True}]}, "may not have privileged hooks"),
+        ({"Annotations": {"run.oci.seccomp_bpf_data": "x"}}, "may not have annotations"),
+        ({"Image": "localhost:5000/blog/web"}, "which is stack blog's"),
+    ],
+)
+async def test_service_cannot_access_the_host_or_other_stacks(
+    manager: Api, alice: dict[str, str], container: dict[str, Any], sentence: str
+) -> None:
+    for other in ("blog", "shop_eu"):
+        await manager.post("/services/create", stack_service_spec(f"{other}_web", other))
+    status, message = await manager.refused("POST", "/services/create", stack_service_spec(**container), alice)
+    assert status == 403
+    assert sentence in message
+    assert message.endswith("user alice has the role deploy for shop")
+    made = await manager.post("/services/create", stack_service_spec(), alice)
+    found = await manager.get(f"/services/{made['ID']}")
+    update = {"version": str(found["Version"]["Index"])}
+    assert (
+        await manager.refused(
+            "POST", f"/services/{made['ID']}/update", stack_service_spec(**container), alice, **update
+        )
+    )[0] == 403
+
+
+def test_every_stored_kind_has_a_visibility_rule() -> None:
+    """Each new kind needs a row in common/auth/role_permissions.py."""
+    for_requests = {"Cluster", "RegistryContent"}  # needed to serve any request
+    for_all = {"RegistryTag", "RegistryManifest", "RegistryBlob"}  # visible unless a stack owns them
+    rows = {row.name.partition(" ")[0]: row for row in role_permissions.KIND_PERMISSIONS}
+    rows |= {"webcertificates": rows["web"], "volumehomes": rows["volumes"], "backuptargets": rows["backups"]}
+    rows["registryaccounts"] = rows["accounts"]
+    for kind in KINDS:
+        name = kind.__name__
+        nobodys = MagicMock(spec=kind)
+        nobodys.spec = MagicMock(ingress=False, driver="overlay")
+        seen = name in for_requests | for_all or rows[f"{name.lower()}s"].others == role_permissions.SEE
+        assert ScopedView(MagicMock(), ALICE.stacks).is_visible(nobodys) is seen, name
+
+
+async def test_foreign_networks_and_secrets_are_unusable_unless_shared(manager: Api, alice: dict[str, str]) -> None:
+    ids = {}
+    for name, labels in (("blog_x", {STACK_LABEL: "blog"}), ("plain", {}), ("open", {"shoal.shared": ""})):
+        ids[name] = (await manager.post("/secrets/create", {"Name": name, "Data": "eA==", "Labels": labels}))["ID"]
+        await manager.post("/networks/create", {"Name": name, "Driver": "overlay", "Labels": labels})
+    for name in ids:
+        file = {"Name": name, "UID": "0", "GID": "0", "Mode": 292}
+        secrets = [{"SecretID": ids[name], "SecretName": name, "File": file}]
+        by_secret = await manager.call(
+            "POST", "/services/create", stack_service_spec(f"shop_s{name}", Secrets=secrets), alice
+        )
+        networks = {"Networks": [{"Target": name}]}
+        by_network = await manager.call(
+            "POST", "/services/create", stack_service_spec(f"shop_n{name}", task=networks), alice
+        )
+        assert (by_secret[0], by_network[0]) == ((201, 201) if name == "open" else (400, 404))
+    host = {"Networks": [{"Target": "host"}]}
+    assert (await manager.refused("POST", "/services/create", stack_service_spec(task=host), alice))[0] == 403
+    seen = {secret["Spec"]["Name"] for secret in (await manager.call("GET", "/secrets", headers=alice))[1]}
+    assert seen == {"open"}
+
+
+async def test_log_options_are_restricted_unless_driver_is_local(manager: Api, alice: dict[str, str]) -> None:
+    """The node's default driver could send log lines to the host's syslog."""
+
+    async def create_with_log_driver(number: int, name: str, **options: str) -> int:
+        driver = {"LogDriver": {"Name": name, "Options": options}}
+        return (
+            await manager.call("POST", "/services/create", stack_service_spec(f"shop_{number}", task=driver), alice)
+        )[0]
+
+    sizes = {"max-size": "1m", "max-file": "2", "cache-disabled": "true", "mode": "non-blocking"}
+    assert await create_with_log_driver(0, "", **sizes) == 201
+    assert await create_with_log_driver(1, "json-file", labels="a", tag="x") == 201
+    assert await create_with_log_driver(4, "local", env="a") == 201
+    for driver in ("", "journald"):
+        for option in ("tag", "labels-regex", "env", "syslog-address", "gelf-address", "cache-x"):
+            assert await create_with_log_driver(2, driver, **sizes, **{option: "x"}) == 403, (driver, option)
+    assert await create_with_log_driver(3, "syslog") == 403
+
+
+async def test_volumes_of_a_removed_stack_stay_protected(manager: Api, alice: dict[str, str]) -> None:
+    mounts = {"Mounts": [{"Type": "volume", "Source": "shop_eu_data", "Target": "/x"}]}
+    assert (await manager.call("POST", "/services/create", stack_service_spec("shop_one", **mounts), alice))[0] == 201
+    (node,) = manager.store.view().all(Node)
+    await manager.store.commit([Put(replace(node, description=replace(node.description, volume_stacks=["shop_eu"])))])
+    assert (await manager.call("POST", "/services/create", stack_service_spec("shop_two", **mounts), alice))[0] == 403
+    assert "shop_eu" not in str(await manager.call("GET", "/nodes", headers=alice))
+
+
+async def test_namespace_label_cannot_move_a_service_between_stacks(manager: Api, alice: dict[str, str]) -> None:
+    for stack in ("", "blog"):
+        assert (await manager.refused("POST", "/services/create", stack_service_spec(stack=stack), alice))[0] == 403
+    own = (await manager.post("/services/create", stack_service_spec(), alice))["ID"]
+    other = (await manager.post("/services/create", stack_service_spec("blog_web", "blog")))["ID"]
+    for id, name, stack in ((own, "shop_web", ""), (own, "shop_web", "blog"), (other, "blog_web", "shop")):
+        version = str((await manager.get(f"/services/{id}"))["Version"]["Index"])
+        status, _ = await manager.refused(
+            "POST", f"/services/{id}/update", stack_service_spec(name, stack), alice, version=version
+        )
+        assert status == (404 if id == other else 403)
+    assert (await manager.refused("DELETE", f"/services/{other}", headers=alice))[0] == 404
+    assert (await manager.call("DELETE", f"/services/{own}", headers=alice))[0] == 200
+
+
+async def test_privileged_service_can_be_scaled_but_not_modified(manager: Api, alice: dict[str, str]) -> None:
+    bind = {"Mounts": [{"Type": "bind", "Source": "/srv", "Target": "/x"}]}
+    id = (await manager.post("/services/create", stack_service_spec(**bind)))["ID"]
+
+    async def update(wanted: dict[str, Any], by: dict[str, str] | None, **more: str) -> int:
+        version = str((await manager.get(f"/services/{id}"))["Version"]["Index"])
+        return (await manager.call("POST", f"/services/{id}/update", wanted, by, version=version, **more))[0]
+
+    def is_confined() -> bool:
+        service = manager.store.view().get(Service, id)
+        return service is not None and service.spec.confined
+
+    assert await update({**stack_service_spec(**bind), "Mode": {"Replicated": {"Replicas": 3}}}, alice) == 200
+    assert not is_confined()
+    assert await update(stack_service_spec(**bind, Args=["sh"]), alice) == 403
+    assert await update(stack_service_spec(), alice) == 200
+    assert is_confined()
+    assert await update(stack_service_spec(**bind), None) == 200
+    assert await update(stack_service_spec(), alice) == 200
+    assert await update(stack_service_spec(), alice, rollback="previous") == 403
+
+
+async def test_other_stacks_cannot_be_planned_or_changed(manager: Api, alice: dict[str, str]) -> None:
+    plain = deploy_request(project(web={}))
+    await manager.post(f"{STACKS}/blog", plain)
+    assert (await manager.call("POST", f"{STACKS}/shop", plain, alice))[0] == 200
+    for query in ({}, {"dry-run": "1"}):
+        status, message = await manager.refused("POST", f"{STACKS}/blog", plain, alice, **query)
+        assert (status, "stack blog is not yours" in message) == (403, True)
+        bound = deploy_request(project(web={"volumes": [{"type": "bind", "source": "/etc", "target": "/x"}]}))
+        assert (await manager.refused("POST", f"{STACKS}/shop", bound, alice, **query))[0] == 403
+    for method, path in (("POST", "blog/rollback"), ("DELETE", "blog"), ("POST", "shop/follow")):
+        assert (await manager.refused(method, f"{STACKS}/{path}", headers=alice))[0] == 403, path
+    assert [stack["Name"] for stack in (await manager.call("GET", STACKS, headers=alice))[1]] == ["shop"]
+    assert (await manager.refused("GET", f"{STACKS}/blog", headers=alice))[0] == 404
+
+
+async def test_revision_author_is_the_authenticated_caller(manager: Api) -> None:
+    caller.set_caller(Caller("alice", "deploy", ("shop",), "10.0.0.7"))
+    alice = caller.caller_headers() | {FORWARDED_HEADER: "1.50"}
+    caller.set_caller(caller.DAEMON)
+    for image in ("a", "b"):
+        await manager.post(f"{STACKS}/shop", deploy_request(project(web={"image": image})) | {"By": "root@m1"}, alice)
+    await manager.post(f"{STACKS}/shop/rollback", None, alice, by="root@m1")
+    await manager.post(f"{STACKS}/shop", deploy_request(project(web={"image": "c"})) | {"By": "anna@laptop"})
+    revisions = (await manager.get(f"{STACKS}/shop"))["Revisions"]
+    assert [one["By"] for one in revisions] == ["alice@10.0.0.7"] * 3 + ["anna@laptop"]
+
+
+async def test_lists_contain_only_objects_of_the_callers_stacks(manager: Api, alice: dict[str, str]) -> None:
+    for stack in ("shop", "blog"):
+        await manager.post("/services/create", stack_service_spec(f"{stack}_web", stack))
+    await manager.settle()
+    assert len(await manager.get("/tasks")) == 2
+    for path in ("/services", "/tasks"):
+        assert len((await manager.call("GET", path, headers=alice))[1]) == 1, path
+
+
+async def test_view_role_sees_redacted_env_and_config_data(manager: Api, alice: dict[str, str]) -> None:
+    caller.set_caller(Caller("vera", "view"))
+    vera = caller.caller_headers() | {FORWARDED_HEADER: "1.50"}
+    caller.set_caller(caller.DAEMON)
+    id = (await manager.post("/services/create", stack_service_spec(Env=["PASSWORD=x", "EMPTY"])))["ID"]
+    await manager.post("/configs/create", {"Name": "c", "Data": "eA=="})
+    _, shown = await manager.call("GET", f"/services/{id}", headers=vera)
+    assert shown["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] == ["PASSWORD=***", "EMPTY=***"]
+    _, configs = await manager.call("GET", "/configs", headers=vera)
+    assert configs[0]["Spec"]["Data"] == "***"
+    assert (await manager.refused("DELETE", f"/services/{id}", headers=vera))[0] == 403
+
+
+def test_every_container_extension_field_is_classified() -> None:
+    """Add a new field to the product's table of restricted fields if it grants access outside the container, and otherwise to this test."""
+    harmless = {
+        "domainname",
+        "shm_size",
+        "cpu_shares",
+        "cpu_period",
+        "cpu_quota",
+        "cpuset_cpus",
+        "blkio_weight",
+        "blkio_weight_device",
+        "blkio_device_read_bps",
+        "blkio_device_write_bps",
+        "blkio_device_read_iops",
+        "blkio_device_write_iops",
+        "links",
+        "container_name",
+        "pull_policy",
+        "on_change",
+        "on_unhealthy",
+    }
+    checked = {"security_opt", "post_start", "pre_stop"}
+    assert {*CONTAINER_EXTENSIONS} == harmless | checked | ALLOWED_CONTAINER_VALUES.keys()
+    assert ALLOWED_CONTAINER_VALUES.keys() <= {*ContainerSpec.__struct_fields__}
+
+
+async def test_created_objects_must_have_the_stack_name_as_prefix(manager: Api, alice: dict[str, str]) -> None:
+    """This prevents name squatting and names that look like IDs. The error also does not reveal whether the name exists."""
+    labels = {STACK_LABEL: "shop"}
+    for name in ("taken", "free"):
+        if name == "taken":
+            await manager.post("/services/create", stack_service_spec(name, "blog"))
+            await manager.post("/secrets/create", {"Name": name, "Data": "eA=="})
+            await manager.post("/networks/create", {"Name": name, "Driver": "overlay"})
+        said = set()
+        for path, request in (
+            ("/services/create", stack_service_spec(name)),
+            ("/secrets/create", {"Name": name, "Data": "eA==", "Labels": labels}),
+            ("/networks/create", {"Name": name, "Driver": "overlay", "Labels": labels}),
+        ):
+            status, message = await manager.refused("POST", path, request, alice)
+            said.add((status, message.partition(" is not called as a stack of yours")[1] != ""))
+        assert said == {(403, True)}
+    status, message = await manager.refused(
+        "POST", "/services/create", stack_service_spec(ContainerName="0123456789ab"), alice
+    )
+    assert (status, "may not call its container" in message) == (403, True)
+    own = {"secrets": {"a": {"name": "taken", "file": "a"}}}
+    deployment = deploy_request({**project(web={"secrets": ["a"]}), **own}) | {"Contents": {"secrets.a": "eA=="}}
+    assert (
+        "is not called as a stack of yours" in (await manager.refused("POST", f"{STACKS}/shop", deployment, alice))[1]
+    )
+
+
+async def test_secret_update_does_not_leak_content_of_other_stacks(manager: Api, alice: dict[str, str]) -> None:
+    id = (await manager.post("/secrets/create", {"Name": "blog_pw", "Data": "eA==", "Labels": {STACK_LABEL: "blog"}}))[
+        "ID"
+    ]
+    version = str((await manager.get(f"/secrets/{id}"))["Version"]["Index"])
+    answers = [
+        await manager.refused(
+            "POST", f"/secrets/{id}/update", {"Name": "blog_pw", "Data": data}, alice, version=version
+        )
+        for data in ("eA==", "eQ==")
+    ]
+    assert answers == [(404, f"secret {id} not found")] * 2
+
+
+async def test_port_conflict_does_not_identify_service_of_another_stack(manager: Api, alice: dict[str, str]) -> None:
+    ports = {"EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]}}
+    id = (await manager.post("/services/create", stack_service_spec("blog_web", "blog") | ports))["ID"]
+    _, message = await manager.refused("POST", "/services/create", stack_service_spec() | ports, alice)
+    assert "already in use by a service of another stack" in message
+    assert "blog" not in message
+    assert id not in message
+
+
+async def test_tasks_default_to_the_stack_network_and_aliases_are_restricted(
+    manager: Api, alice: dict[str, str]
+) -> None:
+    """Tasks of deploy users stay off the node's shared bridge. On a shared network, they cannot claim the aliases of other stacks."""
+    id = (await manager.post("/services/create", stack_service_spec(), alice))["ID"]
+    service, networks = await manager.get(f"/services/{id}"), await manager.get("/networks")
+    mine = next(network for network in networks if network["Name"] == "shop_default")
+    assert [n["Target"] for n in service["Spec"]["TaskTemplate"]["Networks"]] == [mine["Id"]]
+    assert mine["Labels"] == {STACK_LABEL: "shop"}
+    await manager.post("/networks/create", {"Name": "open", "Driver": "overlay", "Labels": {"shoal.shared": ""}})
+    joined = {"Networks": [{"Target": "open", "Aliases": ["api", "shop_other"]}]}
+    id = (await manager.post("/services/create", stack_service_spec("shop_api", task=joined), alice))["ID"]
+    service = await manager.get(f"/services/{id}")
+    assert service["Spec"]["TaskTemplate"]["Networks"][0]["Aliases"] == ["shop_other"]
+    joined = {"Networks": [{"Target": "open", "Aliases": ["pay.example.com"]}]}
+    assert (
+        "may not have the alias"
+        in (await manager.refused("POST", "/services/create", stack_service_spec("shop_b", task=joined), alice))[1]
+    )
+
+
+async def test_user_hooks_are_dropped_when_admin_adds_privileges(manager: Api, alice: dict[str, str]) -> None:
+    """Docker clients do not show hooks, so an admin who adds a bind mount with one would unknowingly expose it to the user's hooks."""
+    hook = {"PostStart": [{"Command": ["id"]}]}
+    bind = {"Mounts": [{"Type": "bind", "Source": "/etc", "Target": "/x"}]}
+    docker = {"User-Agent": "Docker-Client/29"}
+
+    async def has_hooks_after_update(id: str, **container: Any) -> bool:
+        version = str((await manager.get(f"/services/{id}"))["Version"]["Index"])
+        wanted = stack_service_spec((await manager.get(f"/services/{id}"))["Spec"]["Name"], **container)
+        status, answer = await manager.call("POST", f"/services/{id}/update", wanted, docker, version=version)
+        assert status == 200, answer
+        return "PostStart" in (await manager.get(f"/services/{id}"))["Spec"]["TaskTemplate"]["ContainerSpec"]
+
+    hers = (await manager.post("/services/create", stack_service_spec("shop_hers", **hook), alice))["ID"]
+    admins = (await manager.post("/services/create", stack_service_spec("shop_admins", **hook)))["ID"]
+    assert [await has_hooks_after_update(id, Args=["true"]) for id in (hers, admins)] == [True, True]
+    assert [await has_hooks_after_update(id, **bind) for id in (hers, admins)] == [False, True]
+
+
+async def test_network_in_use_error_hides_container_id_from_deploy_user(manager: Api, alice: dict[str, str]) -> None:
+    """A standalone container belongs to no stack, because only an admin can use `docker run` on a node."""
+    labels = {STACK_LABEL: "shop"}
+    id = (await manager.post("/networks/create", {"Name": "shop_n", "Driver": "overlay", "Labels": labels}))["Id"]
+    (node,) = manager.store.view().all(Node)
+    guest = AttachedContainer(network_id=id, container_id="c0ffee" * 10)
+    await manager.store.commit([Put(replace(node, guests=[guest]))])
+    for by, named in ((None, True), (alice, False)):
+        _, message = await manager.refused("DELETE", f"/networks/{id}", headers=by)
+        assert ("in use by" in message, "c0ffee" in message) == (True, named)
+
+
+async def test_routes_are_limited_to_hostnames_allowed_by_admin(manager: Api, alice: dict[str, str]) -> None:
+    user = User(id="alice", spec=UserSpec(name="alice", role="deploy", stacks=["shop"], web=["*.shop.example.com"]))
+    await manager.store.commit([Put(user)])
+
+    def spec_with_route(host: str, **more: Any) -> dict[str, Any]:
+        return stack_service_spec() | {"Web": [{"Host": host, **more}]}
+
+    for given in (
+        spec_with_route("bank.example.com"),
+        spec_with_route("shop.example.com"),
+        spec_with_route("www.shop.example.com", Also=["bank.example.com"]),
+        stack_service_spec() | {"Labels": {STACK_LABEL: "shop", "shoal.web": "bank.example.com"}},
+    ):
+        status, text = await manager.refused("POST", "/services/create", given, alice)
+        assert (status, "an admin allows it by `shoal user update alice --web" in text) == (403, True)
+    for more in ({"Raw": ["server x 127.0.0.1:2375"]}, {"Login": "http://127.0.0.1:2375/"}):
+        assert (await manager.refused("POST", "/services/create", spec_with_route("a.shop.localhost", **more), alice))[
+            0
+        ] == 403
+    made = await manager.post("/services/create", spec_with_route("www.shop.example.com"), alice)
+    found = await manager.get(f"/services/{made['ID']}")
+    admins = spec_with_route("bank.example.com")
+    await manager.post(
+        f"/services/{made['ID']}/update", admins, {"User-Agent": "shoal"}, version=str(found["Version"]["Index"])
+    )
+    found = await manager.get(f"/services/{made['ID']}")
+    again = admins | {"Mode": {"Replicated": {"Replicas": 2}}}
+    await manager.post(f"/services/{made['ID']}/update", again, alice, version=str(found["Version"]["Index"]))

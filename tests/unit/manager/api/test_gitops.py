@@ -1,0 +1,196 @@
+"""Tests GitOps sync: how the leader polls a repository, deploys each commit once and reports failures."""
+
+import base64
+import json
+from typing import Any
+
+import pytest
+
+from common.errors import Unavailable
+from common.model import Deployment, Service, Stack
+from common.protocol.gitops_api import FetchProjectRequest, FetchProjectResponse
+from manager.api.context import Context
+from manager.controllers.gitops import GitOpsController
+from manager.controllers.members import StandaloneGroup
+from manager.dispatcher.dispatcher import Dispatcher
+from tests.unit.manager.api.api import NODE, POOLS, Api
+
+PATH = "/shoal/v1/cluster/stacks/shop"
+URL = "https://git.example/shop.git"
+
+
+class FakeRepository:
+    """Fakes the daemon that fetches the repository. It returns a project with `image` at `commit`, or raises `error`."""
+
+    def __init__(self) -> None:
+        self.commit, self.image = "1" * 40, "web:1"
+        self.error: Exception | None = None
+        self.asked: list[FetchProjectRequest] = []
+
+    async def ask(self, wanted: FetchProjectRequest) -> FetchProjectResponse:
+        self.asked.append(wanted)
+        if self.error:
+            raise self.error
+        if wanted.known == self.commit:
+            return FetchProjectResponse(commit=self.commit)
+        services = {"web": {"image": self.image}} if self.image else {"web": {"image": "x", "tty": "maybe"}}
+        return FetchProjectResponse(
+            commit=self.commit, deployment=Deployment(project={"services": services}), hosts="key of the host"
+        )
+
+
+class GitOpsHarness:
+    """Runs the leader's GitOps sync on a fake clock."""
+
+    def __init__(self, api: Api, repository: FakeRepository) -> None:
+        self.now = 0.0
+        self.store = api.store
+        context = Context(api.store, Dispatcher(api.store), api.vault, StandaloneGroup(NODE), NODE, POOLS)
+        self.follower = GitOpsController(context, repository.ask, lambda: self.now)
+
+    async def look(self, after: float = 0) -> int:
+        """Advance the clock by `after` seconds, sync the stacks that are due, and return how many there were."""
+        self.now += after
+        due = self.follower.due_stacks()
+        for stack in due:
+            await self.follower.sync_stack(stack)
+        return len(due)
+
+    @property
+    def image(self) -> str:
+        (service,) = self.store.view().all(Service)
+        container = service.spec.task_template.container_spec
+        return container.image if container else ""
+
+
+@pytest.fixture
+def repository() -> FakeRepository:
+    return FakeRepository()
+
+
+@pytest.fixture
+def leader(manager: Api, repository: FakeRepository) -> GitOpsHarness:
+    return GitOpsHarness(manager, repository)
+
+
+async def enable_sync(manager: Api, **wanted: Any) -> None:
+    status, answer = await manager.call("POST", f"{PATH}/follow", {"URL": URL, **wanted})
+    assert status == 204, answer
+
+
+async def test_each_commit_is_deployed_once(manager: Api, leader: GitOpsHarness, repository: FakeRepository) -> None:
+    await enable_sync(manager, Branch="main")
+    assert await leader.look() == 1
+    assert leader.image == "web:1"
+    before = leader.store.view().revision
+    assert (await leader.look(59), await leader.look(1)) == (0, 1)
+    assert leader.store.view().revision == before, "nothing is written while nothing is new"
+    repository.commit, repository.image = "2" * 40, "web:2"
+    await leader.look(60)
+    assert leader.image == "web:2"
+    found = await manager.get(PATH)
+    assert [(r["Number"], r["By"], r["Note"]) for r in found["Revisions"]] == [
+        (1, URL, "commit 111111111111"),
+        (2, URL, "commit 222222222222"),
+    ]
+    assert (found["Commit"], found["Trouble"]) == ("2" * 40, "")
+    assert [(wanted.known[:1], wanted.hosts) for wanted in repository.asked] == [
+        ("", ""),
+        ("1", "key of the host"),
+        ("1", "key of the host"),
+    ]
+
+
+async def test_stale_sync_is_dropped_after_another_leader_deployed(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    await enable_sync(manager)
+    (asked,) = leader.follower.due_stacks()
+    other = GitOpsHarness(manager, repository)
+    await other.look()
+    before = leader.store.view().revision
+    await leader.follower.sync_stack(asked)
+    assert leader.store.view().revision == before, "what was asked for before another one deployed it is dropped"
+    assert len((await manager.get(PATH))["Revisions"]) == 1
+
+
+async def test_failures_are_reported_and_retried_with_backoff(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    await enable_sync(manager)
+    repository.error = Unavailable("the host is away")
+    assert await leader.look() == 1
+    assert (await manager.get(PATH))["Trouble"] == "the host is away"
+    assert [await leader.look(60) for _ in range(6)] == [0, 1, 0, 0, 0, 1]
+    repository.error, repository.image = None, ""
+    await leader.look(600)
+    assert "true or false is needed" in (await manager.get(PATH))["Trouble"]
+    assert not leader.store.view().count(Service)
+    repository.image = "web:1"
+    await leader.look(600)
+    assert (await manager.get(PATH))["Trouble"] == ""
+    assert [await leader.look(59), await leader.look(1)] == [0, 1]
+
+
+async def test_secret_is_used_to_authenticate_to_the_repository(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    assert (await manager.refused("POST", f"{PATH}/follow", {"URL": URL, "Secret": "token"}))[0] == 404
+    data = base64.b64encode(b"hush").decode()
+    await manager.post("/secrets/create", {"Name": "token", "Data": data})
+    await enable_sync(manager, Secret="token")
+    await leader.look()
+    assert [wanted.key for wanted in repository.asked] == [b"hush"]
+    await manager.call("DELETE", "/secrets/token")
+    await leader.look(60)
+    assert "secret token is not there" in (await manager.get(PATH))["Trouble"]
+
+
+async def test_disabling_sync_removes_empty_stack_and_keeps_deployed_services(
+    manager: Api, leader: GitOpsHarness
+) -> None:
+    await enable_sync(manager)
+    await manager.settle()
+    assert leader.store.view().count(Stack) == 1, "it waits for its repository"
+    assert (await manager.call("DELETE", f"{PATH}/follow"))[0] == 204
+    assert leader.store.view().count(Stack) == 0
+    await enable_sync(manager)
+    await leader.look()
+    assert (await manager.call("DELETE", f"{PATH}/follow"))[0] == 204
+    assert await leader.look(60) == 0
+    assert leader.image == "web:1"
+    assert await manager.refused("DELETE", f"{PATH}/follow") == (404, "stack shop follows no repository")
+
+
+@pytest.mark.parametrize(
+    ("wanted", "sentence"),
+    [
+        ({"URL": "file:///srv/shop"}, "is no address of a git repository"),
+        ({"URL": "--upload-pack=x"}, "is no address of a git repository"),
+        ({"URL": "https://me:hush@git.example/shop"}, "there is an account in the address"),
+        ({"URL": "https://hush@git.example/shop"}, "there is an account in the address"),
+        ({"URL": "ssh://me:hush@git.example/shop"}, "there is an account in the address"),
+        ({"Branch": "a:b"}, "invalid branch 'a:b'"),
+        ({"Path": ""}, "invalid path ''"),
+        ({"Every": 5}, "once a second at most"),
+    ],
+)
+async def test_invalid_sync_settings_are_rejected(manager: Api, wanted: dict[str, Any], sentence: str) -> None:
+    status, message = await manager.refused("POST", f"{PATH}/follow", {"URL": URL, **wanted})
+    assert (status, sentence in message, "hush" in message) == (400, True, False)
+
+
+async def test_registry_credentials_are_stored_encrypted(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    account = {"registry.example": {"username": "me", "password": "hush"}}
+    header = base64.urlsafe_b64encode(json.dumps(account).encode()).decode()
+    status, _ = await manager.call("POST", f"{PATH}/follow", {"URL": URL}, {"X-Registry-Config": header})
+    assert status == 204
+    await leader.look()
+    assert repository.asked[-1].accounts == header
+    (stack,) = leader.store.view().all(Stack)
+    assert header.encode() not in stack.accounts != b""
+    await enable_sync(manager)
+    await leader.look(60)
+    assert repository.asked[-1].accounts == "", "who follows anew says anew which accounts there are"

@@ -1,0 +1,106 @@
+"""Tests the reporting of published ports that another process on the node already uses."""
+
+import socket
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from common.model import Endpoint, Node, NodeDescription, PortConfig, Service, ServiceSpec, Task, TaskState
+from common.model.node import NodeStatus
+from common.model.task import TaskStatus
+from common.protocol import used_ports
+from manager.api.ports import listening_tcp_ports
+from manager.api.stacks import PATH as STACKS
+from manager.store.base import Put
+from tests.unit.manager.api.api import NODE, Api
+
+_PROC_NET_TCP = """  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
+   0: 00000000:0016 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 1 1 0
+   1: 0100007F:1F90 0100007F:0016 01 00000000:00000000 00:00000000 00000000     0        0 2 1 0
+"""
+
+
+def published_ports(*ports: int, **more: str) -> list[PortConfig]:
+    return [PortConfig(target_port=80, published_port=port, **more) for port in ports]  # type: ignore[arg-type]
+
+
+def project_with_port(port: int) -> dict[str, Any]:
+    services = {"web": {"image": "busybox", "ports": [{"target": 80, "published": str(port)}]}}
+    return {"Project": {"services": services, "networks": {"default": {}}}}
+
+
+async def add_ready_node(manager: Api, name: str) -> None:
+    other = Node(id=name, description=NodeDescription(hostname=name), status=NodeStatus(state="ready"))
+    await manager.store.commit([Put(other)])
+
+
+def test_only_listening_sockets_count_as_used_ports(tmp_path: Path) -> None:
+    (tmp_path / "tcp").write_text(_PROC_NET_TCP)
+    assert [*listening_tcp_ports(tmp_path)] == ["22/tcp"]
+
+
+async def test_service_create_warns_about_port_in_use(manager: Api) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as program:
+        port = program.getsockname()[1]
+        ports = {"Ports": [{"TargetPort": 80, "PublishedPort": port}]}
+        spec = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}, "EndpointSpec": ports}
+        made = await manager.post("/services/create", spec)
+        has = f"another program uses port {port}/tcp on node {NODE}"
+        assert made["Warnings"] == [f"{has}, the only one: publish another port, or end it"]
+        await manager.settle()
+        seen = str((await manager.get("/services/web"))["Version"]["Index"])
+        again = await manager.post("/services/web/update", spec, version=seen)
+        assert again["Warnings"] is None, "it is the service's, as far as the cluster knows"
+
+
+@pytest.mark.parametrize(
+    ("header", "alone", "among_others"),
+    [
+        (
+            "5000/tcp=",
+            "Shoal's own registry uses port 5000/tcp on node node0, the only one: "
+            "publish another port, or start the daemon with --registry localhost:5001",
+            "Shoal's own registry uses port 5000/tcp on node node0: the other nodes lead to the service",
+        ),
+        (
+            "80/udp=x,5000/tcp=web",
+            "container web uses port 5000/tcp on node node0, the only one: publish another port, or remove it",
+            "container web uses port 5000/tcp on node node0: from now on it leads to the service there",
+        ),
+    ],
+)
+async def test_stack_port_conflict_fails_on_one_node_and_warns_on_several(
+    manager: Api, header: str, alone: str, among_others: str
+) -> None:
+    """With a single node the service would be unreachable, so both the deployment and its dry run are rejected."""
+    headers = {used_ports.USED_PORTS_HEADER: header}
+    for more in ({}, {"dry-run": "1"}):
+        status, said = await manager.refused("POST", f"{STACKS}/shop", project_with_port(5000), headers, **more)
+        assert (status, said) == (400, f"services.web.ports: {alone}")
+    assert await manager.get("/services") == []
+    await add_ready_node(manager, "other")
+    made = await manager.post(f"{STACKS}/shop", project_with_port(5000), headers)
+    assert made["Notes"] == [f"services.web.ports: {among_others}"]
+    again = await manager.post(f"{STACKS}/shop", project_with_port(5000), headers)
+    assert again["Notes"] == [], "it is the service's now"
+
+
+async def test_port_conflict_appears_in_task_node_and_service_status(manager: Api) -> None:
+    node = manager.store.view().get(Node, NODE)
+    assert node is not None
+    service = Service(id="s1", spec=ServiceSpec(name="web"), endpoint=Endpoint(ports=published_ports(22, 80)))
+    running = TaskStatus(state=TaskState.RUNNING)
+    task = Task(id="t1", service_id="s1", node_id=NODE, slot=1, status=running, desired_state=TaskState.RUNNING)
+    description = NodeDescription(hostname="one", taken_ports=["22/tcp", "23/tcp"])
+    await manager.store.commit([Put(replace(node, description=description)), Put(service), Put(task)])
+    sentence = "another program uses port 22/tcp on node one, the only one: publish another port, or end it"
+    assert (await manager.get("/tasks/t1"))["Status"]["Err"] == sentence
+    assert "port 22/tcp, 23/tcp on node one" in (await manager.get(f"/nodes/{NODE}"))["Status"]["Message"]
+    health = (await manager.get("/services", status="1"))[0]["Health"]
+    assert (health["State"], health["Why"]) == ("failing", sentence), "nobody reaches it"
+    await add_ready_node(manager, "two")
+    health = (await manager.get("/services", status="1"))[0]["Health"]
+    assert health["State"] == "well"
+    assert health["Why"] == "another program uses port 22/tcp on node one: the other nodes lead to the service"

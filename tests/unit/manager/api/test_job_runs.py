@@ -1,0 +1,104 @@
+"""Tests the API for scheduled jobs and on-demand runs."""
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from common.model import ContainerStatus, Node, NodeDescription, Service, Task, TaskState, TaskStatus
+from common.model.node import EngineDescription
+from manager.api.cluster_checks import service_findings
+from manager.api.events import change_events
+from manager.api.summaries import summarize_service
+from manager.controllers.notifications.alert_rules import resolution_message as end_of
+from manager.controllers.notifications.alert_rules import service_alerts
+from manager.store.base import ObjectChange, Put
+from tests.unit.manager.api.api import Api
+from tests.unit.manager.api.test_services import JOB, create_and_settle, current_service_version, make_service_spec
+
+PATH = "/shoal/v1/cluster/services/web/run"
+DAILY: dict[str, Any] = {**JOB, "Schedule": {"Cron": "@daily", "Overlap": "forbid"}}
+
+
+async def test_scheduled_job_waits_and_shows_its_next_run(manager: Api) -> None:
+    id = await create_and_settle(manager, **DAILY)
+    found = await manager.get(f"/services/{id}")
+    assert found["Spec"]["Schedule"] == DAILY["Schedule"]
+    assert found["JobStatus"]["NextRun"].endswith("T00:00:00Z")
+    assert not manager.store.view().count(Task)
+    [listed] = await manager.get("/services", status="1")
+    assert (listed["Health"]["State"], listed["Health"]["Wanted"]) == ("well", 0)
+
+
+async def test_on_demand_run_has_a_number_and_custom_arguments(manager: Api) -> None:
+    await create_and_settle(manager, **DAILY)
+    assert await manager.post(PATH, {"Args": ["--full"]}) == {"Run": 1}
+    await manager.settle()
+    [task] = await manager.get("/tasks")
+    assert (task["JobIteration"], task["Spec"]["ContainerSpec"]["Args"]) == ({"Index": 1}, ["--full"])
+    told = "job web cannot run now: it is still busy with run 1"
+    assert await manager.refused("POST", PATH, {}) == (409, told)
+
+
+async def finish_task(manager: Api, state: TaskState, code: int = 0) -> None:
+    """Move the only pending task to a terminal state and run the control loops."""
+    [task] = manager.store.view().find(Task, "state", "pending")
+    status = TaskStatus(
+        state=state, err="task: no disk" if code else "", container_status=ContainerStatus(exit_code=code)
+    )
+    await manager.store.commit([Put(replace(task, status=status))])
+    await manager.settle()
+
+
+async def test_failed_run_is_reported_until_a_run_succeeds(manager: Api) -> None:
+    id = await create_and_settle(manager, **DAILY)
+    await manager.post(PATH, {})
+    await manager.settle()
+    running = manager.store.view().get(Service, id)
+    await finish_task(manager, TaskState.FAILED, 3)
+    view = manager.store.view()
+    service = view.get(Service, id)
+    assert running is not None
+    assert service is not None
+    [event] = change_events(ObjectChange(running, service))
+    assert event["Actor"]["Attributes"] == {"name": "web", "run": "1", "runstate": "failed", "exitcode": "3"}
+    [finding] = service_findings(view, service)
+    assert (finding.text, finding.next) == ("job web: run 1 failed: task: no disk", "`shoal service history web`")
+    [fault] = service_alerts(view, service)
+    assert end_of(view, fault, ()) == ""
+    small = summarize_service(view, service)
+    assert (small.next > 0, small.health.state, small.health.why) == (True, "well", "run 1 failed: task: no disk")
+    await manager.post(PATH, {})
+    await manager.settle()
+    await finish_task(manager, TaskState.COMPLETE)
+    view = manager.store.view()
+    service = view.get(Service, id)
+    assert service is not None
+    assert not [*service_findings(view, service)]
+    assert end_of(view, fault, ()) == "service web is well again"
+
+
+async def test_run_is_rejected_for_non_job_or_stopped_job(manager: Api) -> None:
+    await create_and_settle(manager)
+    assert await manager.refused("POST", PATH, {}) == (400, "service web is no job: only jobs have runs")
+    id = await create_and_settle(manager, Name="job", **JOB)
+    await manager.call("POST", f"/shoal/v1/cluster/services/{id}/stop")
+    told = "service job is stopped: start it first"
+    assert await manager.refused("POST", f"/shoal/v1/cluster/services/{id}/run", {}) == (409, told)
+
+
+async def test_docker_client_update_preserves_the_schedule(manager: Api) -> None:
+    id = await create_and_settle(manager, **DAILY)
+    before = (await manager.get(f"/services/{id}"))["JobStatus"]
+    given = make_service_spec(**JOB, Labels={"a": "b"})
+    docker = {"User-Agent": "Docker-Client/27.0 (linux)"}
+    await manager.post(f"/services/{id}/update", given, docker, version=await current_service_version(manager, id))
+    after = await manager.get(f"/services/{id}")
+    assert (after["Spec"]["Schedule"], after["JobStatus"]) == (DAILY["Schedule"], before)
+
+
+async def test_schedule_is_rejected_while_a_manager_lacks_support(manager: Api) -> None:
+    [node] = manager.store.view().all(Node)
+    old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
+    await manager.store.commit([Put(replace(node, description=old))])
+    told = "manager old is of an earlier release, which knows no schedules: upgrade it first"
+    assert await manager.refused("POST", "/services/create", make_service_spec(**DAILY)) == (409, told)

@@ -1,0 +1,73 @@
+"""Tests resolving a container name or ID to a task."""
+
+from datetime import UTC, datetime
+
+import pytest
+
+from common.errors import InvalidArgument
+from common.model import Service, ServiceSpec, Task, TaskState, TaskStatus
+from common.model.task import ContainerStatus
+from manager.api.locate import resolve_task
+from manager.store.base import Put
+from manager.store.memory_log import MemoryLog
+from manager.store.store import open_store
+
+OLD, NEW, GLOBAL_TASK, PENDING_TASK = "0a" * 12, "0b" * 12, "0a" * 6 + "0c" * 6, "0d" * 12
+
+
+def task(id: str, service: str, slot: int, container: str, *, live: bool = True) -> Task:
+    return Task(
+        id=id,
+        service_id=service,
+        slot=slot,
+        node_id="n1",
+        name=f"{service}.{slot or 'n1'}.{id}",
+        created_at=datetime(2026, 1, 1, tzinfo=UTC),
+        desired_state=TaskState.RUNNING if live else TaskState.SHUTDOWN,
+        status=TaskStatus(container_status=ContainerStatus(container_id=container) if container else None),
+    )
+
+
+async def test_a_container_is_found_by_each_of_its_names() -> None:
+    async with open_store(MemoryLog()) as store:
+        await store.commit(
+            [
+                *(Put(Service(id=name, spec=ServiceSpec(name=name))) for name in ("web", "shop.all")),
+                Put(task(NEW, "web", 1, "e1" * 32)),
+                Put(task(OLD, "web", 1, "e2" * 32, live=False)),
+                Put(task(PENDING_TASK, "web", 2, "")),
+                Put(task(GLOBAL_TASK, "shop.all", 0, "e3" * 32)),
+            ]
+        )
+        view = store.view()
+
+        def resolve_task_id(name: str) -> str | None:
+            task = resolve_task(view, name)
+            return task.id if task is not None else None
+
+        assert resolve_task_id("web.1") == resolve_task_id("/web.1") == NEW
+        assert resolve_task_id("shop.all.n1") == GLOBAL_TASK
+        for id, name, container in ((OLD, f"web.1.{OLD}", "e2" * 32), (NEW, f"web.1.{NEW}", "e1" * 32)):
+            assert (
+                resolve_task_id(id)
+                == resolve_task_id(name)
+                == resolve_task_id(container)
+                == resolve_task_id(container[:12])
+                == id
+            )
+        for name in (
+            "",
+            "web",
+            "web.",
+            ".1",
+            "web.2",
+            "web.3",
+            "Web.1",
+            PENDING_TASK,
+            f"other.1.{NEW}",
+            "e1e1",
+            "e1" * 33,
+        ):
+            assert resolve_task_id(name) is None, name
+        with pytest.raises(InvalidArgument, match="2 tasks' containers begin with"):
+            resolve_task_id(OLD[:12])

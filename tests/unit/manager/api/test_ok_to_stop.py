@@ -1,0 +1,142 @@
+"""Tests the checks that report what would break while a node is offline."""
+
+import pytest
+from msgspec.structs import replace
+
+from common.errors import Unavailable
+from common.model import (
+    ContainerSpec,
+    Node,
+    RegistryContent,
+    Service,
+    ServiceSpec,
+    Task,
+    TaskSpec,
+    TaskState,
+    TaskStatus,
+)
+from common.model.service import Placement, ServiceMode
+from common.model.shared import Driver, Mount, VolumeOptions
+from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, UNKNOWN, WARNING, StopImpact
+from manager.api.cluster_checks import ClusterState
+from manager.api.ok_to_stop import CHECKS
+from manager.store.base import Put, StoredObject
+from manager.store.memory_log import MemoryLog
+from manager.store.store import open_store
+from tests.unit.manager.api.api import NODE, Api
+from tests.unit.manager.api.test_checkup import make_managers, make_node
+from worker.api.tunnel.ok_to_stop import add_container_findings
+
+DATA = Mount(type="volume", source="data", target="/data")
+NFS = replace(DATA, volume_options=VolumeOptions(driver_config=Driver(options={"type": "nfs"})))
+
+
+async def findings_if_offline(away: str, *objects: StoredObject, votes: bool = True) -> list[tuple[str, str]]:
+    """Return (level, text) of each finding for taking node `away` offline, and assert that each suggests a next step."""
+    async with open_store(MemoryLog()) as store:
+        await store.commit([Put(one) for one in objects])
+        view = store.view()
+        gone = view.get(Node, away)
+        assert gone is not None
+        found = [finding for check in CHECKS for finding in check(ClusterState(view, votes=votes), gone)]
+    assert all(finding.next for finding in found)
+    return [(finding.level, finding.text) for finding in found]
+
+
+@pytest.mark.parametrize(
+    ("nodes", "left"),
+    [
+        (make_managers(True, True, True), ""),
+        (make_managers(True, True, False), "1 of 3"),
+        (make_managers(True, True), "1 of 2"),
+        (make_managers(True), "none of 1"),
+        ([*make_managers(False, True), make_node("m9", manages="reachable")], "1 of 3"),
+        ([replace(one, manager_status=None) for one in make_managers(True)], ""),
+    ],
+)
+async def test_stopping_manager_is_an_error_if_quorum_would_be_lost(nodes: list[Node], left: str) -> None:
+    away = "m1" if len(nodes) == 3 and left == "1 of 3" else "m0"
+    text = f"without it, {left} managers can be reached: nothing can be changed until it is back"
+    assert await findings_if_offline(away, *nodes) == ([(ERROR, text)] if left else [])
+
+
+async def test_with_etcd_one_remaining_manager_is_enough() -> None:
+    assert await findings_if_offline("m0", *make_managers(True, True), votes=False) == []
+    assert await findings_if_offline("m0", *make_managers(True), votes=False) != []
+
+
+def make_service(*mounts: Mount, only: str = "", job: bool = False) -> Service:
+    placement = Placement(constraints=[f"node.id=={only}"] if only else [])
+    template = TaskSpec(container_spec=ContainerSpec(mounts=[*mounts]), placement=placement)
+    mode = ServiceMode(replicated_job={}) if job else ServiceMode()  # type: ignore[arg-type]
+    return Service(id="s", spec=ServiceSpec(name="db", task_template=template, mode=mode))
+
+
+def make_task(at: str, state: TaskState = TaskState.RUNNING) -> Task:
+    return Task(
+        id=f"t-{at}", service_id="s", node_id=at, desired_state=TaskState.RUNNING, status=TaskStatus(state=state)
+    )
+
+
+@pytest.mark.parametrize(
+    ("objects", "text"),
+    [
+        ([make_service(), make_task("b")], ""),
+        ([make_service(), make_task("a"), make_task("b")], ""),
+        ([make_service(), make_task("a", TaskState.COMPLETE)], ""),
+        ([make_service(), make_task("a")], "service db runs nowhere else"),
+        ([make_service(), make_task("a"), make_task("b", TaskState.STARTING)], "service db runs nowhere else"),
+        ([make_service(), make_task("a"), make_task("gone")], "service db runs nowhere else"),
+        ([make_service(NFS), make_task("a")], "service db runs nowhere else"),
+        ([make_service(DATA), make_task("a")], "service db runs nowhere else, and its data is only there: volume data"),
+        (
+            [make_service(only="a"), make_task("a")],
+            "service db runs nowhere else, and no other node takes it: no suitable node (1 node without node.id==a; 1 node is down)",
+        ),
+        ([make_service(job=True), make_task("a"), make_task("b")], "job db runs there, and would begin again"),
+    ],
+)
+async def test_warns_about_services_that_run_only_on_the_node(objects: list[StoredObject], text: str) -> None:
+    found = await findings_if_offline("a", make_node("a"), make_node("b"), make_node("gone", state="down"), *objects)
+    assert found == ([(WARNING, text)] if text else [])
+
+
+async def test_warns_about_registry_blobs_held_only_by_the_node() -> None:
+    alone, spread = RegistryContent(id="1", size=1, holders=["a"]), RegistryContent(id="2", size=1, holders=["a", "b"])
+    ((_, text),) = await findings_if_offline("a", make_node("a"), make_node("b"), alone, spread)
+    assert text.startswith("blobs of the cluster's registry that are only there: 1.")
+    assert await findings_if_offline("a", make_node("a"), alone) == []
+
+
+async def test_endpoint_returns_findings_or_404(manager: Api) -> None:
+    found = await manager.get(f"{STOP_IMPACT_PATH}/{NODE}")
+    assert (found["node_id"], [one["topic"] for one in found["findings"]]) == (NODE, ["quorum"])
+    assert (await manager.refused("GET", f"{STOP_IMPACT_PATH}/nobody"))[0] == 404
+
+
+def test_warns_about_standalone_containers_that_would_not_restart() -> None:
+    """Containers that restart automatically cause no warning."""
+    sample = {"at": 1.0, "node": [1, 1], "tasks": {}, "disk": [1, 1]}
+
+    def summarize_report(answer: object) -> tuple[int, list[str]]:
+        told = add_container_findings(StopImpact(node_id="a", node="a", state="ready"), answer)
+        return told.returning, [f"{one.level} {one.text.rpartition(': ')[2]}" for one in told.findings]
+
+    assert summarize_report(sample | {"others": [0, 0]}) == (0, [])
+    assert summarize_report(sample | {"others": [3, 0]}) == (3, [])
+    assert summarize_report(sample | {"others": [3, 1]}) == (2, [f"{WARNING} 1"])
+    assert summarize_report(sample) == (0, [f"{UNKNOWN} it runs an older Shoal"])
+    assert summarize_report(Unavailable("no answer")) == (0, [f"{UNKNOWN} no answer"])
+
+
+async def test_warns_if_another_member_of_ordered_service_is_unhealthy() -> None:
+    database = make_service()
+    database = replace(database, spec=replace(database.spec, one_by_one=True))
+    first, second = (replace(make_task(f"m{slot - 1}"), slot=slot) for slot in (1, 2))
+    sick = replace(second, status=replace(second.status, healthy=False))
+    nodes = make_managers(True, True, True)
+    assert await findings_if_offline("m0", *nodes, database, first, second) == []
+    assert await findings_if_offline("m0", *nodes, database, first, sick) == [
+        (WARNING, "db.1 runs there, and db.2 is not healthy: both would be missing")
+    ]
+    assert await findings_if_offline("m1", *nodes, database, first, sick) == []

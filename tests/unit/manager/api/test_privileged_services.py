@@ -1,0 +1,67 @@
+"""Settings outside the task template must not give a deploy user access to a privileged container."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from common.model import Node
+from common.model.feature_gates import SUPPORTED_FEATURES
+from manager.store.base import Put
+from tests.unit.manager.api.api import Api
+from tests.unit.manager.api.test_deploy_role import alice, stack_service_spec
+
+__all__ = ["alice"]
+
+BIND = {"Mounts": [{"Type": "bind", "Source": "/srv", "Target": "/x"}]}
+JOB = {"Mode": {"ReplicatedJob": {}}, "Schedule": {"Cron": "0 3 1 1 *"}}
+RUN = "/shoal/v1/cluster/services/shop_web/run"
+
+
+@pytest.fixture(autouse=True)
+async def current_manager(manager: Api) -> None:
+    (node,) = manager.store.view().all(Node)
+    await manager.store.commit(
+        [Put(replace(node, description=replace(node.description, task_fields=SUPPORTED_FEATURES)))]
+    )
+
+
+def autoscale(path: str, maximum: int = 2) -> dict[str, Any]:
+    return {"Autoscale": {"Min": 1, "Max": maximum, "URL": f"http://localhost:8000/{path}", "PerTask": 1}}
+
+
+async def update(manager: Api, wanted: dict[str, Any], headers: dict[str, str]) -> int:
+    version = str((await manager.get("/services/shop_web"))["Version"]["Index"])
+    return (await manager.call("POST", "/services/shop_web/update", wanted, headers, version=version))[0]
+
+
+@pytest.mark.parametrize("args", [["sh"], []])
+async def test_only_admin_runs_privileged_job_with_arguments(
+    manager: Api, alice: dict[str, str], args: list[str]
+) -> None:
+    await manager.post("/services/create", stack_service_spec(**BIND) | JOB)
+    status, message = await manager.refused("POST", RUN, {"Args": args}, alice)
+    assert status == 403
+    assert "may not mount /srv of the node" in message
+    assert "only an admin can run it with other arguments" in message
+    assert (await manager.call("POST", RUN, {"Args": args}))[0] == 201
+    assert (await manager.call("POST", RUN, {}, alice))[0] == 201
+
+
+async def test_deploy_user_runs_unprivileged_job_with_arguments(manager: Api, alice: dict[str, str]) -> None:
+    await manager.post("/services/create", stack_service_spec() | JOB, alice)
+    assert (await manager.call("POST", RUN, {"Args": ["sh"]}, alice))[0] == 201
+
+
+async def test_only_admin_sets_autoscale_url_of_privileged_service(manager: Api, alice: dict[str, str]) -> None:
+    await manager.post("/services/create", stack_service_spec(**BIND) | autoscale("queue"))
+    assert await update(manager, stack_service_spec(**BIND) | autoscale("private"), alice) == 403
+    # The privileged tasks would receive the requests until the rollout replaces them.
+    assert await update(manager, stack_service_spec() | autoscale("private"), alice) == 403
+    assert await update(manager, stack_service_spec(**BIND) | autoscale("queue", maximum=3), alice) == 200
+    assert await update(manager, stack_service_spec(**BIND), alice) == 200
+
+
+async def test_deploy_user_sets_autoscale_url_of_unprivileged_service(manager: Api, alice: dict[str, str]) -> None:
+    await manager.post("/services/create", stack_service_spec(), alice)
+    assert await update(manager, stack_service_spec() | autoscale("queue"), alice) == 200

@@ -1,0 +1,286 @@
+"""Tests the manager's registry metadata API together with the control loops, including blob placement and garbage collection."""
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from common.model import (
+    ContainerSpec,
+    Node,
+    NodeSpec,
+    NodeStatus,
+    RegistryBlob,
+    RegistryContent,
+    RegistryManifest,
+    RegistryTag,
+    Service,
+    ServiceSpec,
+    TaskSpec,
+)
+from common.model.registry import repository_object_id
+from common.protocol import registry_api
+from manager.store.base import Put
+from tests.unit.manager.api.api import NODE, Api
+
+OCI = "application/vnd.oci.image.manifest.v1+json"
+
+
+def fake_digest(name: str) -> str:
+    return "sha256:" + name.encode().hex().ljust(64, "0")
+
+
+def make_blob(name: str, size: int = 10) -> registry_api.Blob:
+    return registry_api.Blob(digest=fake_digest(name), content=fake_digest(name), size=size)
+
+
+async def call_registry_api(manager: Api, path: str, body: registry_api.Message, kind: Any = None) -> Any:
+    found = await manager.post(path, body)
+    return msgspec.convert(found, kind) if kind else found
+
+
+async def put_blob(manager: Api, name: str, repository: str = "app", node: str = NODE) -> None:
+    await call_registry_api(
+        manager, registry_api.PUT_BLOB, registry_api.PutBlob(node_id=node, repository=repository, blob=make_blob(name))
+    )
+
+
+async def put_manifest(manager: Api, name: str, *blobs: str, **fields: Any) -> registry_api.MissingDigests:
+    wanted = {"node_id": NODE, "repository": "app", "blobs": [make_blob(b) for b in blobs], **fields}
+    made = registry_api.PutManifest(
+        manifest=registry_api.Manifest(digest=fake_digest(name), size=20, media_type=OCI, artifact_type="a/b"), **wanted
+    )
+    found: registry_api.MissingDigests = await call_registry_api(
+        manager, registry_api.PUT_MANIFEST, made, registry_api.MissingDigests
+    )
+    return found
+
+
+async def find_manifest(manager: Api, reference: str, repository: str = "app") -> registry_api.FoundManifest:
+    asked = registry_api.FindManifest(repository=repository, reference=reference)
+    found: registry_api.FoundManifest = await call_registry_api(
+        manager, registry_api.FIND_MANIFEST, asked, registry_api.FoundManifest
+    )
+    return found
+
+
+async def delete_reference(manager: Api, reference: str, *, is_blob: bool = False) -> registry_api.DeleteResult:
+    given = registry_api.DeleteRequest(repository="app", reference=reference, blob=is_blob)
+    found: registry_api.DeleteResult = await call_registry_api(
+        manager, registry_api.DELETE, given, registry_api.DeleteResult
+    )
+    return found
+
+
+async def add_node(manager: Api, id: str, state: str = "ready") -> None:
+    before = manager.store.view().get(Node, id) or Node(id=id, spec=NodeSpec())
+    await manager.store.commit([Put(msgspec.structs.replace(before, status=NodeStatus(state=state)))])
+
+
+def stored_content(manager: Api, name: str) -> RegistryContent:
+    found = manager.store.view().get(RegistryContent, fake_digest(name))
+    assert found is not None
+    return found
+
+
+async def test_manifest_requires_its_referenced_blobs_and_children(manager: Api) -> None:
+    assert (await find_manifest(manager, "1")) == registry_api.FoundManifest(known=False)
+    await put_blob(manager, "layer")
+    missing = await put_manifest(manager, "image", "config", "layer", tags=["1"])
+    assert missing.digests == [fake_digest("config")]
+    assert (await find_manifest(manager, "1")) == registry_api.FoundManifest(known=True)
+    await put_blob(manager, "config")
+    assert not (await put_manifest(manager, "image", "config", "layer", tags=["1"])).digests
+    assert (await put_manifest(manager, "index", children=[fake_digest("other")])).digests == [fake_digest("other")]
+    assert not (await put_manifest(manager, "index", children=[fake_digest("image")])).digests
+    found = (await find_manifest(manager, "1")).manifest
+    assert found is not None
+    assert (found.digest, found.media_type, found.size) == (fake_digest("image"), OCI, 20)
+
+
+async def test_moving_a_tag_keeps_the_old_manifest(manager: Api) -> None:
+    await put_manifest(manager, "one", tags=["1"])
+    await put_manifest(manager, "two", tags=["1"])
+    found = (await find_manifest(manager, "1")).manifest
+    assert found is not None
+    assert found.digest == fake_digest("two")
+    assert (await find_manifest(manager, fake_digest("one"))).manifest is not None
+
+
+async def test_deleting_manifest_removes_tags_and_referenced_blobs_are_protected(manager: Api) -> None:
+    await put_blob(manager, "layer")
+    await put_manifest(manager, "image", "layer", tags=["1"])
+    assert (await delete_reference(manager, fake_digest("layer"), is_blob=True)).users == [fake_digest("image")]
+    assert (await delete_reference(manager, "1")).done
+    assert (await find_manifest(manager, fake_digest("image"))).manifest is not None
+    await put_manifest(manager, "image", "layer", tags=["1"])
+    assert (await delete_reference(manager, fake_digest("image"))).done
+    assert (await find_manifest(manager, "1")).manifest is None
+    assert (await delete_reference(manager, fake_digest("layer"), is_blob=True)).done
+    assert not (await delete_reference(manager, fake_digest("layer"), is_blob=True)).done
+    await manager.settle()
+    assert not manager.store.view().count(RegistryContent)
+
+
+async def test_pages_of_tags_are_in_lexical_order(manager: Api) -> None:
+    for tag in ("b", "A", "a", "C"):
+        await put_manifest(manager, "image", tags=[tag])
+
+    async def page(**fields: Any) -> registry_api.NameList:
+        found: registry_api.NameList = await call_registry_api(
+            manager, registry_api.TAGS, registry_api.ListRequest(repository="app", **fields), registry_api.NameList
+        )
+        return found
+
+    assert (await page()).names == ["A", "a", "b", "C"]
+    assert await page(limit=2) == registry_api.NameList(names=["A", "a"], more=True)
+    assert await page(limit=2, last="a") == registry_api.NameList(names=["b", "C"])
+    assert await page(limit=0) == registry_api.NameList()
+    assert await page(last="B") == registry_api.NameList(names=["b", "C"])
+
+
+async def test_referrers_are_found_before_their_subject_exists(manager: Api) -> None:
+    await put_manifest(manager, "signature", subject=fake_digest("image"))
+    asked = registry_api.FindReferrers(repository="app", subject=fake_digest("image"))
+    found = await call_registry_api(manager, registry_api.REFERRERS, asked, registry_api.Referrers)
+    assert [(m.digest, m.artifact_type) for m in found.manifests] == [(fake_digest("signature"), "a/b")]
+    asked = msgspec.structs.replace(asked, artifact_type="c/d")
+    assert not (await call_registry_api(manager, registry_api.REFERRERS, asked, registry_api.Referrers)).manifests
+
+
+async def test_blob_has_two_replicas_and_is_re_replicated_after_node_loss(manager: Api) -> None:
+    for id in (NODE, "b", "c"):
+        await add_node(manager, id)
+    await call_registry_api(manager, registry_api.CONFIGURE, registry_api.ConfigureRequest(patience=0))
+    await put_blob(manager, "layer")
+    await manager.settle()
+    wanted = stored_content(manager, "layer").wanted
+    assert len(wanted) == 2
+    assert NODE in wanted
+    other = next(id for id in wanted if id != NODE)
+    copies = registry_api.CheckReplication(digests=[fake_digest("layer")])
+    assert (
+        await call_registry_api(manager, registry_api.CHECK_REPLICATION, copies, registry_api.ReplicationStatus)
+    ).waiting == [fake_digest("layer")]
+    await call_registry_api(
+        manager, registry_api.REPORT_HELD, registry_api.HeldContent(node_id=other, digests=[fake_digest("layer")])
+    )
+    await manager.settle()
+    assert stored_content(manager, "layer").wanted == wanted
+    assert not (
+        await call_registry_api(manager, registry_api.CHECK_REPLICATION, copies, registry_api.ReplicationStatus)
+    ).waiting
+
+    await add_node(manager, other, "down")
+    await manager.settle()
+    # the down node's replica is not dropped yet
+    assert sorted(stored_content(manager, "layer").wanted) == sorted([NODE, "b", "c"])
+    third = ({"b", "c"} - {other}).pop()
+    await call_registry_api(
+        manager, registry_api.REPORT_HELD, registry_api.HeldContent(node_id=third, digests=[fake_digest("layer")])
+    )
+    await manager.settle()
+    assert (
+        stored_content(manager, "layer").wanted
+        == sorted([NODE, third])
+        == sorted(stored_content(manager, "layer").holders)
+    )
+
+
+async def test_briefly_down_node_keeps_its_replicas(manager: Api) -> None:
+    for id in (NODE, "b", "c"):
+        await add_node(manager, id)
+    await put_blob(manager, "layer")
+    await put_blob(manager, "layer", node="b")
+    await manager.settle()
+    await add_node(manager, "b", "down")
+    await manager.settle()
+    assert stored_content(manager, "layer").wanted == sorted([NODE, "b"])
+
+
+async def test_replicas_are_added_when_nodes_join_or_the_setting_rises(manager: Api) -> None:
+    await add_node(manager, NODE)
+    await put_blob(manager, "layer")
+    await manager.settle()
+    assert stored_content(manager, "layer").wanted == [NODE]
+    await add_node(manager, "b")
+    await add_node(manager, "c")
+    await manager.settle()
+    assert len(stored_content(manager, "layer").wanted) == 2
+    await call_registry_api(manager, registry_api.CONFIGURE, registry_api.ConfigureRequest(copies=3))
+    await manager.settle()
+    assert stored_content(manager, "layer").wanted == sorted([NODE, "b", "c"])
+    assert (await manager.refused("POST", registry_api.CONFIGURE, registry_api.ConfigureRequest(copies=0)))[0] == 400
+
+
+async def test_gc_keeps_content_referenced_by_tags_indexes_and_services(manager: Api) -> None:
+    for name in ("a", "b", "c", "idle"):
+        await put_blob(manager, name)
+    await put_manifest(manager, "child", "a")
+    await put_manifest(manager, "index", children=[fake_digest("child")], tags=["1"])
+    await put_manifest(manager, "pinned", "b")
+    await put_manifest(manager, "loose", "c")
+    await put_manifest(manager, "about", subject=fake_digest("index"))
+    task = TaskSpec(container_spec=ContainerSpec(image=f"localhost:5000/app:1@{fake_digest('pinned')}"))
+    await manager.store.commit([Put(Service(id="s", spec=ServiceSpec(name="s", task_template=task)))])
+    told = await call_registry_api(
+        manager,
+        registry_api.COLLECT,
+        registry_api.CollectGarbage(grace=3600, untagged=True),
+        registry_api.CollectionResult,
+    )
+    assert told == registry_api.CollectionResult()
+    told = await call_registry_api(
+        manager,
+        registry_api.COLLECT,
+        registry_api.CollectGarbage(grace=0, untagged=True),
+        registry_api.CollectionResult,
+    )
+    assert told == registry_api.CollectionResult(manifests=1, blobs=2, size=40)
+    view = manager.store.view()
+    left = {manifest.digest for manifest in view.all(RegistryManifest)}
+    assert left == {fake_digest(name) for name in ("child", "index", "pinned", "about")}
+    assert view.get(RegistryBlob, repository_object_id("app", fake_digest("idle"))) is None
+    await manager.settle()
+    assert manager.store.view().count(RegistryContent) == 6
+
+
+async def test_pull_through_cache_registers_blobs_before_fetching_them(manager: Api) -> None:
+    assert not (await put_manifest(manager, "image", "layer", tags=["1"], lacking=True)).digests
+    found = await call_registry_api(
+        manager,
+        registry_api.FIND_BLOB,
+        registry_api.FindBlob(repository="app", digest=fake_digest("layer")),
+        registry_api.FoundBlob,
+    )
+    assert found.blob == make_blob("layer")
+    assert stored_content(manager, "layer").holders == []
+
+
+async def test_usage_counts_each_blob_once(manager: Api) -> None:
+    await add_node(manager, NODE)
+    await put_blob(manager, "layer")
+    await call_registry_api(
+        manager,
+        registry_api.MOUNT,
+        registry_api.MountBlob(repository="other", digest=fake_digest("layer"), source="app"),
+    )
+    await put_manifest(manager, "image", "layer", tags=["1"])
+    await manager.settle()
+    told = await call_registry_api(manager, registry_api.USAGE, registry_api.Message(), registry_api.RegistryUsage)
+    assert (told.size, told.blobs, told.idle, told.thin) == (30, 2, 10, 0)
+    assert [(r.name, r.tags, r.manifests, r.blobs, r.size) for r in told.repositories] == [
+        ("app", 1, 1, 1, 30),
+        ("other", 0, 0, 1, 10),
+    ]
+    assert [(n.id, n.blobs, n.size) for n in told.nodes] == [(NODE, 2, 30)]
+
+
+@pytest.mark.parametrize("source", ["app", ""])
+async def test_blob_is_mounted_only_from_a_repository_that_has_it(manager: Api, source: str) -> None:
+    await put_blob(manager, "layer")
+    given = registry_api.MountBlob(repository="new", digest=fake_digest("layer"), source=source)
+    assert await call_registry_api(manager, registry_api.MOUNT, given) == msgspec.to_builtins(make_blob("layer"))
+    given = registry_api.MountBlob(repository="new", digest=fake_digest("layer"), source="elsewhere")
+    assert await call_registry_api(manager, registry_api.MOUNT, given) is None
+    assert not manager.store.view().count(RegistryTag)

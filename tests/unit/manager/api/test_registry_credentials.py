@@ -1,0 +1,203 @@
+"""Tests cluster-wide registry credentials: encryption, distribution to nodes, renewal and failure reporting."""
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from common.api.parse import encode_header, parse_header
+from common.auth import caller
+from common.auth.caller import Caller
+from common.errors import ShoalError, Unauthorized, Unavailable
+from common.model import RegistryAccount, Service, Task
+from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
+from common.protocol.wire import Assignments
+from common.text.image_reference import parse_reference
+from manager.api.cluster_checks import ClusterState, accounts
+from manager.api.context import Context
+from manager.api.events import change_events
+from manager.controllers.members import StandaloneGroup
+from manager.controllers.notifications.alert_rules import cluster_alerts
+from manager.controllers.registry_credentials.endpoints import PATH
+from manager.controllers.registry_credentials.refresher import HELPER_REFRESH_INTERVAL, CredentialRefresher
+from manager.dispatcher.dispatcher import Dispatcher
+from manager.dispatcher.registry_auth import credentials_for_service, has_credentials
+from manager.store.base import ObjectChange, Put
+from tests.unit.manager.api.api import NODE, POOLS, Api
+from tests.unit.manager.api.test_service_credentials import app_service_spec, encode_auth_header
+from tests.unit.manager.api.test_stacks import deploy_request, deploy_stack, project
+from worker.agent.images import select_credentials
+
+REGISTRY_HOST = "registry.example.com"
+CREDENTIALS = {"Registry": f"https://{REGISTRY_HOST}/v2/", "Username": "robot", "Password": "hush"}
+
+
+async def create_service(
+    manager: Api, name: str = "app", headers: dict[str, str] | None = None, **fields: Any
+) -> Service:
+    labels = {"com.docker.stack.namespace": name.partition("_")[0]} if "_" in name else {}
+    made = await manager.post(
+        "/services/create", app_service_spec(**fields) | {"Name": name, "Labels": labels}, headers=headers
+    )
+    found = manager.store.view().get(Service, made["ID"])
+    assert found is not None
+    return found
+
+
+def pull_passwords(manager: Api, service: Service, image: str = f"{REGISTRY_HOST}/app:1") -> list[str]:
+    """Return the passwords that a node tries, in order, to pull the service's image."""
+    account = credentials_for_service(manager.store.view(), service, manager.vault.unseal)
+    assert (account is not None) is has_credentials(manager.store.view(), service)
+    given = Assignments(accounts={service.id: account} if account else {})
+    found = select_credentials(Task(id="t", service_id=service.id), given, parse_reference(image))
+    return [*dict.fromkeys(account.password for account in found)]
+
+
+async def test_credentials_are_sent_only_for_services_using_the_registry(manager: Api) -> None:
+    assert await manager.post(PATH, CREDENTIALS) == {
+        "ID": next(iter(manager.store.view().all(RegistryAccount))).id,
+        "Registry": REGISTRY_HOST,
+    }
+    assert pull_passwords(manager, await create_service(manager)) == ["hush"]
+    other = await create_service(manager, "other", image="elsewhere.example.com/app:1")
+    assert (pull_passwords(manager, other), has_credentials(manager.store.view(), other)) == ([], False)
+    own = await create_service(manager, "own", headers={"X-Registry-Auth": encode_auth_header("mine")})
+    assert pull_passwords(manager, own) == ["mine", "hush"], "its own goes first"
+    assert pull_passwords(manager, own, "elsewhere.example.com/app:1") == []
+
+
+async def test_password_is_never_returned_and_can_be_replaced(manager: Api) -> None:
+    await manager.post(PATH, CREDENTIALS)
+    await manager.post(PATH, CREDENTIALS | {"Password": "newer"})
+    (stored,) = manager.store.view().all(RegistryAccount)
+    (shown,) = await manager.get(PATH)
+    assert "hush" not in str(stored)
+    assert "newer" not in str((stored, shown))
+    assert (shown["Spec"]["Name"], shown["Spec"]["Username"], shown["Trouble"]) == (REGISTRY_HOST, "robot", "")
+    assert pull_passwords(manager, await create_service(manager)) == ["newer"]
+    assert await manager.call("DELETE", f"{PATH}/{REGISTRY_HOST}") == (204, None)
+    status, said = await manager.refused("DELETE", f"{PATH}/{REGISTRY_HOST}")
+    assert (status, f"the cluster has no account for {REGISTRY_HOST}" in said) == (404, True)
+
+
+@pytest.mark.parametrize(
+    ("wish", "status", "sentence"),
+    [
+        ({"Password": "wrong"}, 401, "the registry refused the user name or password"),
+        ({"Registry": "two words"}, 400, "invalid registry 'two words'"),
+        ({"Helper": "cloud"}, 400, "a helper tells the user name and the password"),
+        ({"Env": ["A=1"]}, 400, "variables are for a helper"),
+        ({"Username": "", "Password": "", "Helper": "../sh"}, 400, "invalid helper '../sh'"),
+        ({"Username": "", "Password": "", "Helper": "of-nobody"}, 404, "docker-credential-of-nobody is not there"),
+    ],
+)
+async def test_invalid_credentials_are_rejected(manager: Api, wish: dict[str, Any], status: int, sentence: str) -> None:
+    refused, said = await manager.refused("POST", PATH, CREDENTIALS | wish)
+    assert (refused, sentence in said) == (status, True), said
+    assert not manager.store.view().count(RegistryAccount)
+
+
+async def test_deploy_users_get_credentials_only_if_shared(manager: Api) -> None:
+    caller.set_caller(Caller("alice", "deploy", ("shop",)))
+    alice = caller.caller_headers()
+    caller.set_caller(caller.DAEMON)
+    for shared in (False, True):
+        await manager.post(PATH, CREDENTIALS | {"Shared": shared})
+        made = await create_service(manager, f"shop_{shared}", alice)
+        assert pull_passwords(manager, made) == ["hush"] * shared
+        status, known = await manager.call("GET", REGISTRY_CREDENTIALS_PATH, headers=alice)
+        assert (status, [*known]) == (200, [REGISTRY_HOST] * shared)
+
+
+class FakeCloudRegistry:
+    """Fakes a credential helper with rotating passwords, a registry that can reject logins, and the clock."""
+
+    def __init__(self, manager: Api) -> None:
+        self.now, self.password, self.error = 0.0, "one", ""
+        self.refuses: Exception | None = None
+        self.tried: list[str] = []
+        context = Context(manager.store, Dispatcher(manager.store), manager.vault, StandaloneGroup(NODE), NODE, POOLS)
+        self.keeper = CredentialRefresher(context, self.log_in, self.ask, lambda: self.now)
+
+    async def ask(self, helper: str, registry: str, environment: Mapping[str, str]) -> str:
+        assert (helper, registry, environment) == ("cloud", REGISTRY_HOST, {"KEY": "hush"})
+        if self.error:
+            raise ShoalError(self.error)
+        return encode_header({"username": "cloud", "password": self.password, "serveraddress": registry})
+
+    async def log_in(self, header: str) -> str:
+        self.tried.append(parse_header(header, dict[str, str])["password"])
+        if self.refuses:
+            raise self.refuses
+        return ""
+
+    async def pass_time(self, seconds: float) -> None:
+        self.now += seconds
+        for account in self.keeper.due_credentials():
+            await self.keeper.refresh(account)
+
+
+async def test_leader_renews_credentials_and_reports_failures(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    cloud = FakeCloudRegistry(manager)
+    monkeypatch.setattr("manager.controllers.registry_credentials.credential_helper.fetch_credentials", cloud.ask)
+    await manager.post(PATH, {"Registry": REGISTRY_HOST, "Helper": "cloud", "Env": ["KEY=hush"]})
+    app = await create_service(manager)
+
+    async def state_after(seconds: float) -> tuple[list[str], str]:
+        await cloud.pass_time(seconds)
+        found = [*accounts(ClusterState(manager.store.view()))]
+        return pull_passwords(manager, app), found[0].text if found else ""
+
+    assert await state_after(0) == (["one"], "")
+    before = manager.store.view().revision
+    assert (await state_after(HELPER_REFRESH_INTERVAL), manager.store.view().revision) == ((["one"], ""), before), (
+        "nothing is written"
+    )
+    cloud.password = "two"
+    assert await state_after(HELPER_REFRESH_INTERVAL - 1) == (["one"], "")
+    assert await state_after(1) == (["two"], "")
+    cloud.refuses = Unauthorized("the registry refused the user name or password")
+    assert (await state_after(HELPER_REFRESH_INTERVAL))[1].endswith(
+        f"the registry refused the user name or password (node {NODE})"
+    )
+    cloud.refuses = Unavailable("registry away")
+    assert "refused the user name" in (await state_after(HELPER_REFRESH_INTERVAL))[1], (
+        "a registry that is away says nothing of the account"
+    )
+    cloud.refuses = None
+    assert await state_after(HELPER_REFRESH_INTERVAL) == (["two"], "")
+    cloud.error = "docker-credential-cloud failed: no role"
+    assert "no role" in (await state_after(HELPER_REFRESH_INTERVAL))[1]
+    assert "accounts" in {fault.topic for fault in cluster_alerts(manager.store.view(), votes=True)}
+    assert cloud.tried == ["one", "one", "two", "two", "two", "two"]
+    assert b"hush" not in msgspec.msgpack.encode([*manager.store.view().all(RegistryAccount)])
+
+
+async def test_credential_status_appears_in_plans_services_and_events(manager: Api) -> None:
+    async def credentials_in_plan() -> list[str]:
+        step = (
+            await deploy_stack(
+                manager, deploy_request(project(app={"image": f"{REGISTRY_HOST}/app:1"})), **{"dry-run": "1"}
+            )
+        )["services.app"]
+        return [field["New"] for field in step["Shown"] if field["Name"] == "registry account"]
+
+    assert await credentials_in_plan() == []
+    await manager.post(PATH, CREDENTIALS)
+    assert await credentials_in_plan() == [f"the cluster's for {REGISTRY_HOST}"]
+    (good,) = manager.store.view().all(RegistryAccount)
+    bad = replace(good, trouble="what a helper said")
+    await manager.store.commit([Put(bad)])
+    app = await create_service(manager)
+    fails = f"the cluster's for {REGISTRY_HOST} (it fails: `shoal registry accounts` says why)"
+    assert (
+        await credentials_in_plan()
+        == [(await manager.get(f"/services/{app.id}", explain="1"))["RegistryAccount"]]
+        == [fails]
+    )
+    (event,) = change_events(ObjectChange(good, bad))
+    assert event["Type"] == "registry"
+    assert event["Actor"]["Attributes"] == {"name": REGISTRY_HOST, "state.old": "ok", "state.new": "failing"}
+    assert [*change_events(ObjectChange(good, replace(good, sealed=b"renewed")))] == []

@@ -1,0 +1,720 @@
+"""Tests the service API: stored state, responses, validation and error messages."""
+
+import asyncio
+import json
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from common.model import Cluster, EndpointSpec, Node, PortConfig, Service, ServiceMode, Task, TaskState
+from common.model.node import ManagerStatus, WireGuard
+from common.model.service import Replicated
+from manager.api import serializers
+from manager.loops import reaper
+from manager.store.base import Put
+from manager.store.tables import Tables
+from manager.store.view import LiveView
+from tests.unit.manager.api.api import Api
+
+Json = dict[str, Any]
+JOB: Json = {"Mode": {"ReplicatedJob": {}}}
+
+
+def make_service_spec(name: str = "web", **more: Any) -> Json:
+    return {"Name": name, "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}, **more}
+
+
+def container_overrides(**fields: Any) -> Json:
+    return {"TaskTemplate": {"ContainerSpec": {"Image": "busybox", **fields}}}
+
+
+def template_overrides(**fields: Any) -> Json:
+    return {"TaskTemplate": {"ContainerSpec": {"Image": "busybox"}, **fields}}
+
+
+async def create_and_settle(manager: Api, **more: Any) -> str:
+    answer = await manager.post("/services/create", make_service_spec(**more))
+    await manager.settle()
+    return str(answer["ID"])
+
+
+async def current_service_version(manager: Api, id: str) -> str:
+    return str((await manager.get(f"/services/{id}"))["Version"]["Index"])
+
+
+async def test_service_is_found_by_id_name_or_id_prefix(manager: Api) -> None:
+    id = await create_and_settle(manager)
+    for name in (id, "web", id[:8]):
+        assert (await manager.get(f"/services/{name}"))["ID"] == id
+    assert await manager.refused("GET", "/services/nope") == (404, "service nope not found")
+
+
+async def test_submitted_spec_round_trips(manager: Api) -> None:
+    given = make_service_spec(
+        Labels={"a": "b"},
+        Mode={"Replicated": {"Replicas": 3}},
+        UpdateConfig={"Parallelism": 2, "FailureAction": "rollback", "Order": "start-first", "MaxFailureRatio": 0.5},
+        EndpointSpec={
+            "Mode": "vip",
+            "Ports": [{"Protocol": "tcp", "TargetPort": 80, "PublishedPort": 8080, "PublishMode": "ingress"}],
+        },
+    )
+    id = (await manager.post("/services/create", given))["ID"]
+    shown = (await manager.get(f"/services/{id}"))["Spec"]
+    assert shown["Labels"] == {"a": "b"}
+    assert shown["Mode"] == {"Replicated": {"Replicas": 3}}
+    assert shown["UpdateConfig"] | given["UpdateConfig"] == shown["UpdateConfig"]
+    assert shown["EndpointSpec"] == given["EndpointSpec"]
+    assert shown["TaskTemplate"]["Runtime"] == "container"
+
+
+async def test_defaults_are_shown_on_demand(manager: Api) -> None:
+    id = await create_and_settle(manager)
+    assert "UpdateConfig" not in (await manager.get(f"/services/{id}"))["Spec"]
+    shown = (await manager.get(f"/services/{id}", insertDefaults="true"))["Spec"]
+    assert shown["UpdateConfig"]["Parallelism"] == 1
+    assert shown["TaskTemplate"]["RestartPolicy"]["Condition"] == "any"
+
+
+async def test_nothing_internal_is_shown(manager: Api) -> None:
+    id = await create_and_settle(manager)
+    await manager.post(
+        f"/services/{id}/update",
+        make_service_spec() | container_overrides(Env=["A=b"]),
+        version=await current_service_version(manager, id),
+    )
+    shown = await manager.get(f"/services/{id}")
+    assert set(shown) <= {"ID", "Version", "CreatedAt", "UpdatedAt", "Spec", "PreviousSpec", "Endpoint", "UpdateStatus"}
+    task = (await manager.get("/tasks"))[0]
+    assert "SpecVersion" not in task
+    assert task["Spec"]["ContainerSpec"]["Image"] == "busybox"
+
+
+async def test_name_is_unique_and_generated_if_omitted(manager: Api) -> None:
+    await create_and_settle(manager)
+    taken = (409, "name conflicts with an existing object: service web already exists")
+    assert await manager.refused("POST", "/services/create", make_service_spec()) == taken
+    await create_and_settle(manager, name="")
+    assert len({service["Spec"]["Name"] for service in await manager.get("/services")} - {""}) == 2
+
+
+async def test_ineffective_placement_preference_is_accepted_with_warning(manager: Api) -> None:
+    wishes = [{"Spread": {"SpreadDescriptor": text}} for text in ("node.labels.zone", "node.id", "zone")]
+    made = await manager.post("/services/create", template_overrides(Placement={"Preferences": wishes}))
+    told = "the placement preference 'zone' has no effect: use node.labels.<key> or engine.labels.<key>"
+    assert made["Warnings"] == [told]
+
+
+async def test_unknown_fields_are_ignored_with_warning(manager: Api) -> None:
+    given = make_service_spec(EndpointSpec={"ExposedPorts": []}, AcceptancePolicy={})
+    made = await manager.post("/services/create", given)
+    names = ["EndpointSpec.ExposedPorts", "AcceptancePolicy"]
+    warnings = [f"unknown field {name!r} in the request's body: it is ignored" for name in names]
+    assert made["Warnings"] == warnings
+    updated = await manager.post(
+        f"/services/{made['ID']}/update", given, version=await current_service_version(manager, made["ID"])
+    )
+    assert updated["Warnings"] == warnings
+    assert (await manager.post("/services/create", make_service_spec("other")))["Warnings"] is None
+
+
+@pytest.mark.parametrize(
+    ("change", "sentence"),
+    [
+        ({"Name": "no spaces"}, "name must be valid as a DNS name component"),
+        ({"Name": "x" * 64}, "name must be 63 characters or fewer"),
+        ({"TaskTemplate": {}}, "missing runtime"),
+        (
+            template_overrides(Resources={"SwapBytes": 1 << 20}),
+            "SwapBytes can only be set together with a memory limit",
+        ),
+        ({"TaskTemplate": {"Runtime": "plugin", "ContainerSpec": {"Image": "x"}}}, "plugins are not supported"),
+        (container_overrides(Image=""), "ContainerSpec: image reference must be provided"),
+        (container_overrides(Image="Not:Valid:"), 'ContainerSpec: "Not:Valid:" is not a valid repository/tag'),
+        (container_overrides(Mounts=[{"Type": "volume", "Target": "/a"}] * 2), "duplicate mount point: /a"),
+        (container_overrides(Mounts=[{"Type": "tmpfs", "Target": "a"}]), "an absolute path is needed"),
+        (container_overrides(Mounts=[{"Type": "bind", "Target": "/a", "Source": "b"}]), "invalid bind mount source"),
+        (container_overrides(Mounts=[{"Type": "cluster", "Target": "/a"}]), "cluster volumes (CSI) are not supported"),
+        (
+            container_overrides(Mounts=[{"Type": "tmpfs", "Target": "/a", "VolumeOptions": {}}]),
+            "volume options on a mount of type tmpfs",
+        ),
+        (
+            container_overrides(Healthcheck={"Interval": 10}),
+            "Interval in HealthConfig cannot be less than one millisecond",
+        ),
+        (container_overrides(Healthcheck={"Test": ["curl"]}), "unknown type 'curl' in HealthConfig"),
+        (container_overrides(Privileges={"CredentialSpec": {"File": "x"}}), "credential specs"),
+        (container_overrides(DNSConfig={"Search": ["a\nb"]}), "invalid DNS search domain"),
+        (container_overrides(PidMode="container:db"), "invalid PID mode 'container:db': a service takes private, host"),
+        (container_overrides(Devices=[{"PathOnHost": "sda"}]), "invalid device 'sda': an absolute path is needed"),
+        (container_overrides(UTSMode="container:db"), "invalid UTS mode 'container:db': a service takes host"),
+        (
+            container_overrides(CgroupnsMode="mine"),
+            "invalid cgroup namespace mode 'mine': a service takes private, host",
+        ),
+        (container_overrides(BlkioWeight=5), "invalid block I/O weight: it is from 10 to 1000"),
+        (container_overrides(CpuShares=-1), "CPU shares, periods and runtimes cannot be negative"),
+        (container_overrides(ContainerName="my db"), "invalid container name 'my db'"),
+        (container_overrides(PullPolicy="daily"), "invalid pull policy 'daily': use missing, always, never"),
+        (container_overrides(Links=["db:a:b"]), "invalid link 'db:a:b': write it as service:alias"),
+        (
+            {
+                "TaskTemplate": {
+                    "ContainerSpec": {"Image": "x", "CpuQuota": 50000},
+                    "Resources": {"Limits": {"NanoCPUs": 10**9}},
+                }
+            },
+            "a limit of CPUs cannot be set together with a CPU period or quota",
+        ),
+        (container_overrides(Secrets=[{"SecretName": "s"}]), "malformed secret reference"),
+        (container_overrides(Secrets=[{"SecretName": "s", "SecretID": "i"}]), "no file target provided"),
+        (
+            container_overrides(Secrets=[{"SecretName": "s", "SecretID": "i", "File": {"Name": "s"}}]),
+            "secret not found: s",
+        ),
+        (
+            container_overrides(Configs=[{"ConfigName": "c", "ConfigID": "i", "File": {"Name": "c"}}]),
+            "config not found: c",
+        ),
+        (template_overrides(Resources={"Limits": {"NanoCPUs": 10}}), "invalid cpu value 1e-08: Must be at least 0.001"),
+        (
+            template_overrides(Resources={"Reservations": {"MemoryBytes": 4096}}),
+            "invalid memory value 4096: Must be at least 4MiB",
+        ),
+        (template_overrides(RestartPolicy={"Condition": "always"}), "invalid restart condition 'always'"),
+        (template_overrides(RestartPolicy={"Delay": -1}), "restart-delay cannot be negative"),
+        (template_overrides(Placement={"Constraints": ["node.role"]}), "expected one operator from ==, !="),
+        (template_overrides(Placement={"Constraints": ["planet==mars"]}), "key 'planet' is invalid"),
+        (
+            template_overrides(Placement={"Preferences": [{"Spread": {}}]}),
+            "invalid placement preference: it needs a Spread",
+        ),
+        (template_overrides(Networks=[{"Target": "nowhere"}]), "network nowhere not found"),
+        (
+            template_overrides(Networks=[{"Target": "host"}]) | {"EndpointSpec": {"Ports": [{"TargetPort": 80}]}},
+            "port 80 cannot be published: the service's tasks are on their node's own network",
+        ),
+        (
+            template_overrides(Networks=[{"Target": "ingress"}]),
+            "Service cannot be explicitly attached to the ingress network",
+        ),
+        ({"Mode": {"Replicated": {"Replicas": -1}}}, "Mode.Replicated.Replicas: -1 is no number from 0"),
+        ({"Mode": {"Replicated": {}, "Global": {}}}, "one mode only"),
+        ({"Mode": {"GlobalJob": {}}, "UpdateConfig": {}}, "not allowed for services in a job mode"),
+        ({"Mode": {"Global": {}}, "OneByOne": True}, "only replicated services start one by one"),
+        ({"Schedule": {"Cron": "@daily"}}, "only jobs have a schedule: use the mode replicated-job"),
+        (JOB | {"Schedule": {"Cron": "@soon"}}, "invalid schedule '@soon': wrong number of fields; use cron's five"),
+        (JOB | {"Schedule": {"Cron": "0 0 30 2 *"}}, "invalid schedule '0 0 30 2 *': bad day-of-month"),
+        (JOB | {"Schedule": {"Timezone": "Europe/Berlin"}}, "invalid schedule ''"),
+        (
+            JOB | {"Schedule": {"Cron": "@daily", "Timezone": "Berlin"}},
+            "unknown time zone 'Berlin': use a name such as",
+        ),
+        (
+            JOB | {"Schedule": {"Cron": "@daily", "Overlap": "maybe"}},
+            "invalid overlap 'maybe': use allow, forbid, replace",
+        ),
+        (
+            JOB | {"Schedule": {"Cron": "@daily", "StartDeadline": -1}},
+            "start deadline of a schedule cannot be negative",
+        ),
+        ({"UpdateConfig": {"Delay": -1}}, "update-delay cannot be negative"),
+        ({"UpdateConfig": {"MaxFailureRatio": 1.5}}, "cannot be less than 0 or bigger than 1"),
+        ({"UpdateConfig": {"FailureAction": "explode"}}, "unrecognized update failure action explode"),
+        ({"RollbackConfig": {"FailureAction": "rollback"}}, "unrecognized rollback failure action rollback"),
+        ({"EndpointSpec": {"Mode": "dns"}}, "invalid endpoint mode 'dns'"),
+        ({"EndpointSpec": {"Ports": [{"TargetPort": 70000}]}}, "ports are from 1 to 65535"),
+        ({"EndpointSpec": {"Ports": [{"TargetPort": 80, "Protocol": "icmp"}]}}, "invalid protocol 'icmp'"),
+        ({"EndpointSpec": {"Mode": "dnsrr", "Ports": [{"TargetPort": 80}]}}, "can't be used with dnsrr mode"),
+        (
+            {"EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 81}] * 2}},
+            "duplicate published ports provided",
+        ),
+    ],
+)
+async def test_invalid_spec_is_rejected_with_reason(manager: Api, change: Json, sentence: str) -> None:
+    status, message = await manager.refused("POST", "/services/create", make_service_spec() | change)
+    assert status in (400, 404)
+    assert sentence in message
+    assert await manager.get("/services") == []
+
+
+async def test_job_total_completions_are_limited(manager: Api) -> None:
+    def job(total: int) -> Json:
+        return make_service_spec(Mode={"ReplicatedJob": {"MaxConcurrent": 2, "TotalCompletions": total}})
+
+    status, message = await manager.refused("POST", "/services/create", job(10**9))
+    assert (status, "job web is to complete 1000000000 tasks, and the limit is 100000" in message) == (400, True)
+    await manager.post("/services/create", job(20_000))
+
+
+async def test_cluster_task_count_is_limited(manager: Api) -> None:
+    def replicated_mode(count: int) -> Json:
+        return {"Mode": {"Replicated": {"Replicas": count}}}
+
+    assert await manager.refused("POST", "/services/create", make_service_spec(**replicated_mode(10**9))) == (
+        400,
+        "service web asks for 1000000000 tasks in a cluster of 1 node, and the limit is 5000: "
+        "ask for less, or raise it by the daemon's setting --limits tasks-per-node=NUMBER",
+    )
+    id = str((await manager.post("/services/create", make_service_spec(**replicated_mode(4000))))["ID"])
+    status, message = await manager.refused(
+        "POST", "/services/create", make_service_spec("two", **replicated_mode(1001))
+    )
+    assert (status, "beside the 4000 of other services" in message) == (400, True)
+    service = manager.store.view().get(Service, id)
+    assert service is not None
+    many = replace(service.spec, mode=ServiceMode(replicated=Replicated(replicas=6000)))
+    await manager.store.commit([Put(replace(service, spec=many))])
+    await manager.post(
+        f"/services/{id}/update",
+        make_service_spec(**replicated_mode(5500)),
+        version=await current_service_version(manager, id),
+    )
+
+
+async def test_legacy_host_network_service_with_port_can_still_be_updated(manager: Api) -> None:
+    id = await create_and_settle(manager, **template_overrides(Networks=[{"Target": "host"}]))
+    ports = {"Ports": [{"TargetPort": 80, "PublishedPort": 8080, "PublishMode": "ingress"}]}
+    changed = {"EndpointSpec": ports, **template_overrides(Networks=[{"Target": "host"}])}
+    assert (
+        await manager.refused(
+            "POST",
+            f"/services/{id}/update?version={await current_service_version(manager, id)}",
+            make_service_spec(**changed),
+        )
+    )[0] == 400
+    service = manager.store.view().get(Service, id)
+    assert service is not None
+    port = PortConfig(target_port=80, published_port=8080)
+    stored = replace(service, spec=replace(service.spec, endpoint_spec=EndpointSpec(ports=[port])))
+    await manager.store.commit([Put(stored)])
+    await manager.post(
+        f"/services/{id}/update",
+        make_service_spec(Labels={"a": "b"}, **changed),
+        version=await current_service_version(manager, id),
+    )
+
+
+async def test_a_published_port_belongs_to_one_service(manager: Api) -> None:
+    ports = {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]}
+    id = await create_and_settle(manager, EndpointSpec=ports)
+    status, message = await manager.refused("POST", "/services/create", make_service_spec("two", EndpointSpec=ports))
+    assert (status, message) == (400, f"port '8080' is already in use by service 'web' ({id}) as an ingress port")
+    seen = await current_service_version(manager, id)
+    await manager.post(f"/services/{id}/update", make_service_spec(EndpointSpec=ports), version=seen)
+
+
+@pytest.mark.parametrize(
+    ("has", "wants", "free"),
+    [
+        ({"PublishMode": "ingress"}, {"PublishMode": "ingress"}, False),
+        ({"PublishMode": "ingress"}, {"PublishMode": "host"}, False),
+        ({"PublishMode": "host"}, {"PublishMode": "ingress"}, False),
+        ({"PublishMode": "host"}, {"PublishMode": "host"}, True),  # on another node
+        ({"Protocol": "udp"}, {"Protocol": "tcp"}, True),
+        ({"Policy": "local", "HealthPort": 8081}, {"PublishedPort": 8081}, False),
+        ({"Policy": "local", "HealthPort": 8081}, {"PublishedPort": 8081, "PublishMode": "host"}, False),
+        (
+            {"Policy": "local", "HealthPort": 8081},
+            {"PublishedPort": 8082, "Policy": "local", "HealthPort": 8081},
+            False,
+        ),
+        ({"PublishedPort": 8081}, {"Policy": "local", "HealthPort": 8081}, False),
+        ({"PublishedPort": 8081, "Protocol": "udp"}, {"Policy": "local", "HealthPort": 8081}, True),
+    ],
+)
+async def test_port_conflicts_between_services(manager: Api, has: Json, wants: Json, free: bool) -> None:
+    port = {"TargetPort": 80, "PublishedPort": 8080}
+    await create_and_settle(manager, EndpointSpec={"Ports": [port | has]})
+    status, answer = await manager.call(
+        "POST", "/services/create", make_service_spec("two", EndpointSpec={"Ports": [port | wants]})
+    )
+    assert (status == 201) == free, answer
+    assert free or "is already in use by service 'web'" in answer["message"]
+
+
+@pytest.mark.parametrize(
+    ("ports", "sentence"),
+    [
+        ([{"PublishMode": "host"}, {}], "duplicate published ports"),
+        ([{"Policy": "local", "HealthPort": 8080}], "duplicate published ports"),
+        ([{"Policy": "nearest"}], "policy is local, or none"),
+        ([{"Policy": "local", "PublishMode": "host"}], "policy=local is for mode ingress"),
+        ([{"ProxyProtocol": "v2", "PublishMode": "host"}], "proxy-protocol is for mode ingress"),
+        ([{"HostIP": "127.0.0.1"}], "an address is for mode host"),
+        ([{"HostIP": "localhost", "PublishMode": "host"}], "'localhost' is no IP address"),
+        ([{"ProxyProtocol": "v3"}], "proxy-protocol is v1 or v2"),
+        ([{"ProxyProtocol": "v1", "Protocol": "udp"}], "the PROXY protocol is for tcp, not for udp"),
+        ([{"HealthPort": 8081}], "a health port needs policy=local"),
+        ([{"HealthPort": 70000, "Policy": "local"}], "health port 70000 is not from 1 to 65535"),
+    ],
+)
+async def test_invalid_port_options_are_rejected(manager: Api, ports: list[Json], sentence: str) -> None:
+    given = [{"TargetPort": 80, "PublishedPort": 8080} | port for port in ports]
+    status, message = await manager.refused(
+        "POST", "/services/create", make_service_spec(EndpointSpec={"Ports": given})
+    )
+    assert status == 400
+    assert sentence in message
+
+
+async def test_ports_used_by_the_cluster_cannot_be_published(manager: Api) -> None:
+    (cluster,) = manager.store.view().all(Cluster)
+    (node,) = manager.store.view().all(Node)
+    described = replace(node.description, peers="192.0.2.1:7946", wireguard=WireGuard(key=""))
+    leads = replace(node, manager_status=ManagerStatus(leader=True, addr="192.0.2.1:2377"), description=described)
+    await manager.store.commit([Put(replace(cluster, implicit=False)), Put(leads)])
+    own = (
+        ("tcp", 2377, "ingress"),
+        ("tcp", 2377, "host"),
+        ("tcp", 7946, "ingress"),
+        ("udp", 4789, "ingress"),
+    )
+    for protocol, number, mode in own:
+        port = {"TargetPort": 80, "PublishedPort": number, "Protocol": protocol, "PublishMode": mode}
+        status, message = await manager.refused(
+            "POST", "/services/create", make_service_spec(EndpointSpec={"Ports": [port]})
+        )
+        assert (status, f"port '{number}/{protocol}' is already in use by the cluster itself" in message) == (400, True)
+    other = {"TargetPort": 80, "PublishedPort": 2377, "Protocol": "udp"}
+    await create_and_settle(manager, EndpointSpec={"Ports": [other]})
+
+
+async def test_wireguard_port_is_reserved_only_with_an_encrypted_network(manager: Api) -> None:
+    (cluster,) = manager.store.view().all(Cluster)
+    (node,) = manager.store.view().all(Node)
+    described = replace(node.description, wireguard=WireGuard(key=""))
+    await manager.store.commit([Put(replace(cluster, implicit=False)), Put(replace(node, description=described))])
+    port = {"TargetPort": 80, "PublishedPort": 51820, "Protocol": "udp"}
+    encrypted = {"Name": "n", "Driver": "overlay", "Options": {"encrypted": ""}}
+    id = await create_and_settle(manager, EndpointSpec={"Ports": [port]})
+    status, message = await manager.refused("POST", "/networks/create", encrypted)
+    assert (status, "port '51820/udp' is published by service 'web'" in message) == (409, True)
+    await manager.call("DELETE", f"/services/{id}")
+    await manager.post("/networks/create", encrypted)
+    status, message = await manager.refused(
+        "POST", "/services/create", make_service_spec(EndpointSpec={"Ports": [port]})
+    )
+    assert (status, "is already in use by the cluster itself" in message) == (400, True)
+
+
+async def test_static_ip_requires_a_single_task(manager: Api) -> None:
+    pools = {"Config": [{"Subnet": "10.99.0.0/24"}]}
+    await manager.post("/networks/create", {"Name": "n", "Driver": "overlay", "IPAM": pools})
+    wish = {"TaskTemplate": template_overrides(Networks=[{"Target": "n", "IPv4Address": "10.99.0.9"}])["TaskTemplate"]}
+    for change, sentence in (
+        ({"Mode": {"Replicated": {"Replicas": 2}}}, "only a service of one replica"),
+        ({"Mode": {"Global": {}}}, "only a service of one replica"),
+        ({"UpdateConfig": {"Order": "start-first"}}, "use stop-first"),
+        (template_overrides(Networks=[{"Target": "n", "IPv4Address": "10.98.0.9"}]), "it is in no subnet of network n"),
+    ):
+        status, message = await manager.refused("POST", "/services/create", make_service_spec() | wish | change)
+        assert (status, sentence in message) == (400, True), message
+    await manager.post("/services/create", make_service_spec() | wish)
+    await manager.settle()
+    (task,) = await manager.get("/tasks")
+    assert [attachment["Addresses"] for attachment in task["NetworksAttachments"]] == [["10.99.0.9/24"]]
+
+
+@pytest.mark.parametrize("config", ["UpdateConfig", "RollbackConfig"])
+async def test_start_first_is_rejected_for_writer_of_replicated_volume(manager: Api, config: str) -> None:
+    plain = {"Type": "volume", "Source": "data", "Target": "/data"}
+    homed = plain | {"VolumeOptions": {"Labels": {"shoal.copies": "1"}}}
+    first = {config: {"Order": "start-first"}}
+    await create_and_settle(manager, name="reader", **container_overrides(Mounts=[homed | {"ReadOnly": True}]), **first)
+    id = await create_and_settle(manager, **container_overrides(Mounts=[plain]), **first)
+    for path in ("/services/create", f"/services/{id}/update?version={await current_service_version(manager, id)}"):
+        status, message = await manager.refused(
+            "POST", path, make_service_spec(**container_overrides(Mounts=[homed]), **first)
+        )
+        assert (status, "two tasks would write to volume data at once" in message) == (400, True), message
+
+
+async def test_static_mac_address_requires_a_single_task(manager: Api) -> None:
+    pools = {"Config": [{"Subnet": "10.99.0.0/24"}]}
+    await manager.post("/networks/create", {"Name": "n", "Driver": "overlay", "IPAM": pools})
+
+    def template_with_mac(mac: str, **more: str) -> dict[str, Any]:
+        return {
+            "TaskTemplate": template_overrides(Networks=[{"Target": "n", "MacAddress": mac, **more}])["TaskTemplate"]
+        }
+
+    for change, sentence in (
+        ({"Mode": {"Replicated": {"Replicas": 2}}}, "only a service of one replica"),
+        ({"UpdateConfig": {"Order": "start-first"}}, "use stop-first"),
+        (template_with_mac("02:42:0a:63:00:05"), "on network n it belongs to 10.99.0.5"),
+        (template_with_mac("03:00:00:00:00:01"), "it is no single interface's"),
+        (template_with_mac("host"), "invalid MAC address 'host'"),
+    ):
+        status, message = await manager.refused(
+            "POST", "/services/create", make_service_spec() | template_with_mac("02:00:00:00:00:01") | change
+        )
+        assert (status, sentence in message) == (400, True), message
+    await manager.post(
+        "/services/create", make_service_spec() | template_with_mac("02:42:0A:63:00:05", IPv4Address="10.99.0.5")
+    )
+    await manager.settle()
+    (task,) = manager.store.view().all(Task)
+    assert [attachment.mac_address for attachment in task.networks_attachments] == ["02:42:0a:63:00:05"]
+
+
+async def test_equivalent_empty_values_do_not_change_the_spec_version(manager: Api) -> None:
+    id = await create_and_settle(manager)
+    empty = {"Privileges": {}, "Env": [], "Healthcheck": {}, "DNSConfig": {}, "Mounts": None}
+    body = template_overrides(Resources={}, Placement={}, RestartPolicy={"Condition": "any"})["TaskTemplate"]
+    body["ContainerSpec"] |= empty
+    await manager.post(
+        f"/services/{id}/update",
+        make_service_spec(TaskTemplate=body),
+        version=await current_service_version(manager, id),
+    )
+    (service,) = manager.store.view().all(Service)
+    assert service.spec_version.index == 1
+
+
+async def test_docker_client_update_preserves_extension_fields(manager: Api) -> None:
+    pin = {"Pinned": {"NodeID": "n", "Reason": "./data is a folder of node laptop"}}
+    given = container_overrides(Privileged=True, ShmSize=1 << 20)
+    given["TaskTemplate"]["Placement"] = pin
+    id = await create_and_settle(manager, **given)
+    for agent, kept in (("Docker-Client/28.2.2 (linux)", True), ("shoal", None)):
+        seen, headers = await current_service_version(manager, id), {"User-Agent": agent}
+        await manager.post(
+            f"/services/{id}/update",
+            make_service_spec() | container_overrides(Env=["A=1"]),
+            headers=headers,
+            version=seen,
+        )
+        shown = (await manager.get(f"/services/{id}"))["Spec"]["TaskTemplate"]
+        assert shown["ContainerSpec"].get("Privileged") is kept
+        assert shown.get("Placement") == (pin if kept else None)
+
+
+async def test_health_ports_are_allocated_and_survive_docker_client_updates(manager: Api) -> None:
+    port = {"TargetPort": 80, "PublishedPort": 8080, "Policy": "local"}
+    id = await create_and_settle(manager, EndpointSpec={"Ports": [port, {"TargetPort": 81}]})
+
+    async def health_ports() -> list[int]:
+        return [p.get("HealthPort", 0) for p in (await manager.get(f"/services/{id}"))["Endpoint"]["Ports"]]
+
+    async def update(agent: str, **more: Any) -> list[int]:
+        plain = {"TargetPort": 80, "PublishedPort": 8080, "Protocol": "tcp", "PublishMode": "ingress"}
+        body = make_service_spec(EndpointSpec={"Ports": [plain | more, {"TargetPort": 81}]}, Labels={"by": agent})
+        seen = await current_service_version(manager, id)
+        await manager.post(f"/services/{id}/update", body, headers={"User-Agent": agent}, version=seen)
+        await manager.settle()
+        return await health_ports()
+
+    first = await health_ports()
+    assert (first[0] in range(30000, 32768), first[1]) == (True, 0)
+    assert await update("Docker-Client/28.2.2 (linux)") == first
+    assert await update("Docker-Client/28.2.2 (linux)", TargetPort=8081) == [0, 0], "that is another port"
+    assert await update("shoal", Policy="local", HealthPort=8090) == [8090, 0]
+    assert await update("shoal") == [0, 0]
+
+
+async def test_an_update_needs_the_version_that_was_read(manager: Api) -> None:
+    id = await create_and_settle(manager)
+    seen = await current_service_version(manager, id)
+    await manager.post(f"/services/{id}/update", make_service_spec(Labels={"a": "1"}), version=seen)
+    body = make_service_spec(Labels={"a": "2"})
+    refusal = await manager.refused("POST", f"/services/{id}/update", body, version=seen)
+    assert refusal == (409, "update out of sequence")
+    assert (await manager.refused("POST", f"/services/{id}/update", body, version="99999"))[0] == 409
+    assert (await manager.refused("POST", f"/services/{id}/update", body))[0] == 400
+
+
+async def test_lagging_manager_catches_up_before_updating_a_service(
+    manager: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The manager was partitioned while another manager created the service."""
+    view, barrier = manager.store.view, manager.store.barrier
+    id = await create_and_settle(manager)
+    seen = await current_service_version(manager, id)
+
+    async def caught_up() -> None:
+        await barrier()
+        monkeypatch.setattr(manager.store, "view", view)
+
+    monkeypatch.setattr(manager.store, "view", lambda: LiveView(Tables(), view().now))
+    monkeypatch.setattr(manager.store, "barrier", caught_up)
+    await manager.post(f"/services/{id}/update", make_service_spec(Labels={"a": "1"}), version=seen)
+
+
+async def test_system_changes_do_not_conflict_with_user_update(manager: Api) -> None:
+    id = (await manager.post("/services/create", make_service_spec(EndpointSpec={"Ports": [{"TargetPort": 80}]})))["ID"]
+    seen = await current_service_version(manager, id)
+    await manager.settle()
+    assert await current_service_version(manager, id) != seen
+    await manager.post(f"/services/{id}/update", make_service_spec(Labels={"a": "b"}), version=seen)
+
+
+async def test_name_and_mode_do_not_change(manager: Api) -> None:
+    id = await create_and_settle(manager)
+    seen = await current_service_version(manager, id)
+    renamed = await manager.refused("POST", f"/services/{id}/update", make_service_spec("other"), version=seen)
+    assert renamed == (400, "renaming services is not supported")
+    switched = await manager.refused(
+        "POST", f"/services/{id}/update", make_service_spec(Mode={"Global": {}}), version=seen
+    )
+    assert switched == (400, "service mode change is not allowed")
+
+
+async def test_a_rollback_returns_to_the_previous_spec_and_back(manager: Api) -> None:
+    id = await create_and_settle(manager)
+    body = make_service_spec() | container_overrides(Env=["A=b"])
+    assert await manager.refused(
+        "POST",
+        f"/services/{id}/update",
+        make_service_spec(),
+        version=await current_service_version(manager, id),
+        rollback="previous",
+    ) == (400, "service web does not have a previous spec")
+    await manager.post(f"/services/{id}/update", body, version=await current_service_version(manager, id))
+    for env in (None, ["A=b"]):
+        await manager.post(
+            f"/services/{id}/update",
+            make_service_spec(),
+            version=await current_service_version(manager, id),
+            rollback="previous",
+        )
+        shown = await manager.get(f"/services/{id}")
+        assert shown["Spec"]["TaskTemplate"]["ContainerSpec"].get("Env") == env
+        assert shown["UpdateStatus"]["State"] == "rollback_started"
+
+
+async def test_the_list_is_filtered_and_counted(manager: Api) -> None:
+    await create_and_settle(manager, Labels={"tier": "front"}, Mode={"Replicated": {"Replicas": 2}})
+    await create_and_settle(manager, name="worker", Mode={"Global": {}})
+
+    async def names(filters: str) -> list[str]:
+        return sorted(s["Spec"]["Name"] for s in await manager.get("/services", filters=filters))
+
+    assert await names('{"name":["we"]}') == ["web"]
+    assert await names('{"label":["tier=front"]}') == ["web"]
+    assert await names('{"mode":["global"]}') == ["worker"]
+    assert await names('{"id":{"zzz":true}}') == []
+    assert (await manager.refused("GET", "/services", filters='{"nope":["x"]}'))[0] == 400
+    counted = {s["Spec"]["Name"]: s["ServiceStatus"] for s in await manager.get("/services", status="true")}
+    assert counted["web"] == {"RunningTasks": 0, "DesiredTasks": 2, "CompletedTasks": 0}
+    [web] = await manager.get("/services", status="true", filters='{"name":["web"]}')
+    assert (web["Health"]["State"], web["Health"]["Wanted"]) == ("troubled", 2)
+
+
+async def test_services_are_found_by_what_they_use(manager: Api) -> None:
+    secret = (await manager.post("/secrets/create", {"Name": "key", "Data": "eA=="}))["ID"]
+    config = (await manager.post("/configs/create", {"Name": "conf", "Data": "eA=="}))["ID"]
+    await manager.post("/networks/create", {"Name": "net", "Driver": "overlay"})
+    container = {
+        "Image": "busybox:1@sha256:" + 64 * "a",
+        "Secrets": [{"SecretID": secret, "SecretName": "key", "File": {"Name": "key", "UID": "0", "GID": "0"}}],
+        "Configs": [{"ConfigID": config, "ConfigName": "conf", "File": {"Name": "/conf", "UID": "0", "GID": "0"}}],
+        "Mounts": [{"Type": "volume", "Source": "data", "Target": "/data"}],
+    }
+    template = {"ContainerSpec": container, "Networks": [{"Target": "net"}]}
+    ports = [
+        {"TargetPort": 80, "PublishedPort": 8080},
+        {"TargetPort": 53, "PublishedPort": 53, "PublishMode": "host", "Protocol": "udp"},
+    ]
+    await create_and_settle(manager, name="all", TaskTemplate=template, EndpointSpec={"Ports": ports})
+    await create_and_settle(manager, name="nothing")
+
+    async def matching_services(**filters: str) -> list[str]:
+        given = json.dumps({name: [value] for name, value in filters.items()})
+        return [service["Spec"]["Name"] for service in await manager.get("/services", filters=given)]
+
+    for name, values in {
+        "secret": ("key", secret[:12]),
+        "config": ("conf",),
+        "network": ("net",),
+        "volume": ("data",),
+        "publish": ("8080", "8000-8100/tcp", "53/udp"),
+        "ancestor": ("busybox:1", "docker.io/library/busybox@sha256:" + 64 * "a"),
+    }.items():
+        for value in values:
+            assert (name, value, await matching_services(**{name: value})) == (name, value, ["all"])
+        # IDs may start with 99
+        assert await matching_services(**{name: "99" if name == "publish" else "nothing"}) == []
+    assert await matching_services(secret="key", network="other") == []
+    assert await matching_services(publish="53") == []
+    assert await matching_services(ancestor="busybox") == ["nothing"]  # implies the tag `latest`
+    assert (await manager.refused("GET", "/services", filters='{"publish":["x"]}'))[0] == 400
+
+
+async def test_removing_service_frees_its_name_and_marks_tasks_for_removal(manager: Api) -> None:
+    id = await create_and_settle(manager)
+    task = next(iter(manager.store.view().all(Task)))
+    assert (await manager.call("DELETE", "/services/web"))[0] == 200
+    view = manager.store.view()
+    assert view.get(Service, id) is None
+    left = view.get(Task, task.id)
+    assert left is None or (left.desired_state == TaskState.REMOVE and left.spec is not None)
+    await create_and_settle(manager)
+
+
+async def test_large_service_is_removed_in_batches(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(reaper, "REMOVAL_BATCH_SIZE", 2)
+    id = await create_and_settle(manager, Mode={"Replicated": {"Replicas": 5}})
+    removing = asyncio.create_task(manager.call("DELETE", f"/services/{id}"))
+    async for event in manager.store.watch():
+        assert len(event.changes) <= 3
+        await manager.settle()
+        if manager.store.view().get(Service, id) is None:
+            break
+    assert (await removing)[0] == 200
+    assert not [task for task in manager.store.view().all(Task) if task.desired_state is not TaskState.REMOVE]
+
+
+async def test_tasks_are_named_filtered_and_found_by_id_prefix(manager: Api) -> None:
+    id = await create_and_settle(manager, Mode={"Replicated": {"Replicas": 2}})
+    tasks = await manager.get("/tasks", filters='{"service":["web"],"desired-state":["running"]}')
+    assert sorted(task["Name"] for task in tasks) == sorted(f"web.{t['Slot']}.{t['ID']}" for t in tasks)
+    assert {task["ServiceID"] for task in tasks} == {id}
+    assert await manager.get("/tasks", filters='{"service":["other"]}') == []
+    assert len(await manager.get("/tasks", filters=f'{{"id":["{tasks[0]["ID"]}"]}}')) == 1
+    assert (await manager.get(f"/tasks/{tasks[0]['ID'][:10]}"))["ID"] == tasks[0]["ID"]
+    assert (await manager.refused("GET", "/tasks", filters='{"desired-state":["sleeping"]}'))[0] == 400
+    assert await manager.refused("GET", "/tasks/nope") == (404, "task nope not found")
+
+
+async def test_logs_require_stdout_or_stderr(manager: Api) -> None:
+    await create_and_settle(manager)
+    status, message = await manager.refused("GET", "/services/web/logs")
+    assert (status, message) == (400, "Bad parameters: you must choose at least one stream")
+    assert (await manager.call("GET", "/services/web/logs", stdout="1"))[0] == 200
+
+
+async def test_task_without_spec_is_returned_with_a_container_spec(manager: Api) -> None:
+    """The Docker client assumes that every task has a ContainerSpec."""
+    view = manager.store.view()
+    shown = serializers.task_json(view, Task(id="lost", service_id="gone"))
+    assert "ContainerSpec" in shown["Spec"]
+
+
+async def test_top_level_networks_stay_in_sync_with_task_template(manager: Api) -> None:
+    nets = ["one", "two"]
+    one, two = [(await manager.post("/networks/create", {"Name": n, "Driver": "overlay"}))["Id"] for n in nets]
+    plain = await create_and_settle(manager, name="plain", **template_overrides(Networks=[{"Target": "one"}]))
+    assert "Networks" not in (await manager.get(f"/services/{plain}"))["Spec"]
+    id = await create_and_settle(manager, Networks=[{"Target": "one"}])
+
+    async def networks(agent: str = "", **changes: Any) -> tuple[list[str], list[str]]:
+        """Return the top-level and task template networks, after the client `agent` (if any) sends back the spec with `changes`."""
+        seen = await manager.get(f"/services/{id}")
+        if agent:
+            changed = {**seen["Spec"], "Networks": [{"Target": n} for n in changes.get("top", [])]}
+            changed["TaskTemplate"]["Networks"] = [{"Target": n} for n in changes.get("inner", [])]
+            number = str(seen["Version"]["Index"])
+            await manager.post(f"/services/{id}/update", changed, headers={"User-Agent": agent}, version=number)
+            seen = await manager.get(f"/services/{id}")
+        top, inner = seen["Spec"].get("Networks", []), seen["Spec"]["TaskTemplate"].get("Networks", [])
+        return [n["Target"] for n in top], [n["Target"] for n in inner]
+
+    assert await networks() == ([one], [one])
+    assert await networks("docker-sdk-python/7.1.0", top=[one, two], inner=[one]) == ([one, two], [one, two])
+    assert await networks("docker-sdk-python/7.1.0", top=[one, two], inner=[two]) == ([two], [two])
+    assert await networks("docker-sdk-python/7.1.0", top=[two]) == ([two], [two])
+    assert await networks("shoal", top=[two], inner=[]) == ([], []), "our command line knows one place"

@@ -1,0 +1,426 @@
+"""Checks that no manager API route lets a stack-scoped user distinguish another stack's objects from nonexistent ones.
+
+The cases are generated from the route table and the request types, so new routes and fields are covered automatically. Role
+permissions are defined in common/auth/role_permissions.py.
+"""
+
+import json
+import re
+from base64 import b64encode
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec import inspect
+from msgspec.structs import replace
+
+from common.auth import caller
+from common.auth.caller import DEPLOY, FORWARDED_HEADER, METRICS, VIEW, Caller
+from common.auth.role_permissions import ACCESS_LEVELS, CHANGE, KIND_PERMISSIONS, SEE, permissions_for_path
+from common.auth.route_policy import ROUTE_POLICY
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.model import (
+    Config,
+    ConfigSpec,
+    ContainerStatus,
+    Network,
+    NetworkSpec,
+    Node,
+    Secret,
+    SecretSpec,
+    Service,
+    ServiceSpec,
+    Stack,
+    Task,
+    TaskState,
+    TaskStatus,
+)
+from common.net.tunnel_api import LOCATE_PATH
+from common.protocol import registry_api
+from manager.api import networks, nodes, secrets_configs, services, tasks
+from manager.scheduling.allocator.networks import VNI_OPTION
+from manager.state.lookup import object_names
+from manager.state.scoped_view import SHARED_LABEL, StackOwnership
+from manager.store.base import KINDS as STORED
+from manager.store.base import Put
+from tests.harness.existence_leaks import nonexistent_name, normalize_response
+from tests.unit.manager.api.api import NODE, Api
+from tests.unit.manager.api.test_deploy_role import stack_service_spec
+from tests.unit.manager.api.test_registry import fake_digest, make_blob, put_manifest
+from tests.unit.manager.api.test_stacks import PATH as STACKS
+from tests.unit.manager.api.test_stacks import deploy_request, project
+
+ALICE, BOB = Caller("alice", "deploy", ("shop",)), Caller("bob", "deploy", ("blog",))
+USERS = {"shop": (ALICE, 8081), "blog": (BOB, 8082)}  # stack -> (user, port)
+FieldPath = tuple[str | int, ...]
+StatusAndBody = tuple[int, str]  # status and body
+SHARED_OBJECTS = (
+    ("secret", "ID", {"Data": "eA=="}),
+    ("config", "ID", {"Data": "eA=="}),
+    ("network", "Id", {"Driver": "overlay"}),
+)
+STREAMING_PATHS = ("/shoal/v1/events", "/shoal/v1/users", "/shoal/v1/cluster/watch")
+VERSIONS = ("1.24", "1.52")  # oldest and newest Engine API versions
+
+
+def forwarded_headers(asker: Caller, version: str = VERSIONS[-1]) -> dict[str, str]:
+    """Return the headers that a node adds when it forwards a request from `asker`."""
+    caller.set_caller(asker)
+    found = caller.caller_headers() | {FORWARDED_HEADER: version, "User-Agent": "shoal"}
+    caller.set_caller(caller.DAEMON)
+    return found
+
+
+def test_every_route_maps_to_a_kind_and_matches_its_role_permissions() -> None:
+    """Every route must be under a path listed in common/auth/role_permissions.py, whose entry determines the roles it may allow."""
+    kinds = {route: permissions_for_path(route.split()[1]) for route in ROUTE_POLICY if route != "* /{cluster_path}"}
+    assert [route for route, kind in kinds.items() if kind is None] == []
+    for kind in KIND_PERMISSIONS:
+        assert {kind.own, kind.others, kind.view, kind.metrics} <= {*ACCESS_LEVELS}
+        routes = [route for route, found in kinds.items() if found is kind]
+        for role, may in ((DEPLOY, kind.own), (VIEW, kind.view), (METRICS, kind.metrics)):
+            marked = [route for route in routes if role in ROUTE_POLICY[route]]
+            assert (may in (CHANGE, SEE)) is bool(marked), (kind.name, role)
+
+
+def deployment(stack: str, port: int, replicas: int = 2) -> dict[str, Any]:
+    """Return a deploy request with one object of each kind, each named STACK_it."""
+    web = {
+        "secrets": ["it"],
+        "configs": ["it"],
+        "networks": ["it"],
+        "volumes": [{"type": "volume", "source": "it", "target": "/data"}],
+        "deploy": {"replicas": replicas},
+        "environment": {"PASSWORD": "hunter1"},
+    }
+    whole = {"networks": {"it": {}}, "secrets": {"it": {}}, "configs": {"it": {"content": "hunter3"}}}
+    return deploy_request(
+        project(it=web) | whole | {"volumes": {"it": {}}}, secrets_it=b"hunter2", configs_it=b"hunter3"
+    )
+
+
+class TwoStackCluster:
+    """A cluster with two stacks, each with its own user and one object of each kind."""
+
+    def __init__(self, manager: Api) -> None:
+        self.manager = manager
+
+    async def fill(self) -> None:
+        for stack, (asker, port) in USERS.items():
+            for replicas in (1, 2):
+                await self.manager.post(
+                    f"{STACKS}/{stack}", deployment(stack, port, replicas), forwarded_headers(asker)
+                )
+            layer, repository = f"layer{port}", f"{stack}/it"
+            given = registry_api.PutBlob(node_id=NODE, repository=repository, blob=make_blob(layer))
+            await self.manager.post(registry_api.PUT_BLOB, given)
+            await put_manifest(self.manager, f"image{port}", layer, repository=repository, tags=["latest"])
+        (node,) = self.manager.store.view().all(Node)
+        description = replace(node.description, volumes=["blog_it", "shop_it"])
+        await self.manager.store.commit([Put(replace(node, description=description))])
+        await self.manager.settle()
+        for number, task in enumerate(self.manager.store.view().all(Task)):
+            container = ContainerStatus(container_id=f"{number + 10:x}e" * 32)
+            status = TaskStatus(state=TaskState.RUNNING, timestamp=task.created_at, container_status=container)
+            await self.manager.store.commit([Put(replace(task, node_id=NODE, status=status))])
+        await self.manager.settle()
+
+    def of(self, stack: str) -> list[Any]:
+        view = self.manager.store.view()
+        owners = StackOwnership(view)
+        return [object for kind in STORED for object in view.all(kind) if owners.owner_of(object) == stack]
+
+    def routes(self) -> list[tuple[str, str]]:
+        """Return the (method, path) of every route, with DELETE routes last."""
+        found = {(route.method, route.resource.canonical) for route in self.manager.client.app.router.routes()}
+        return sorted((found - {("HEAD", path) for _, path in found}), key=lambda one: (one[0] == "DELETE", one))
+
+    async def ask(self, asker: Caller, method: str, path: str, given: object = None, **params: str) -> StatusAndBody:
+        data = None if given is None else msgspec.json.encode(given)
+        headers = {"Content-Type": "application/json", **forwarded_headers(asker)}
+        if path.startswith("/shoal/v1/") and not path.startswith("/shoal/v1/cluster/"):
+            del headers[FORWARDED_HEADER]  # a request that the node makes on the user's behalf
+        async with self.manager.client.request(method, path, data=data, params=params, headers=headers) as response:
+            return response.status, await response.text()
+
+
+async def real_and_missing_responses(
+    text: str, ask: Callable[[str], Awaitable[StatusAndBody]]
+) -> tuple[StatusAndBody, StatusAndBody]:
+    """Return the responses for the name `text` and for a nonexistent name, with the name masked in both."""
+    (found, of_one), (nothing, of_none) = await ask(text), await ask(nonexistent_name(text))
+    return (found, normalize_response(of_one, text)), (nothing, normalize_response(of_none, nonexistent_name(text)))
+
+
+@pytest.fixture
+async def site(manager: Api) -> TwoStackCluster:
+    made = TwoStackCluster(manager)
+    await made.fill()
+    return made
+
+
+def identifiers_of(object: Any) -> Iterator[str]:
+    yield from (object.id, object.id[:12], *filter(None, object_names(object)))
+    if isinstance(object, Task) and (status := object.status.container_status):
+        yield from (status.container_id, status.container_id[:12], object.name.rpartition(".")[0])
+
+
+def objects_for_path(path: str, objects: list[Any]) -> list[Any]:
+    """Return the objects of the kind that `path` addresses, or all of them if it addresses no such kind."""
+    if "{" not in path:
+        return []
+    word = "tasks" if path.startswith(LOCATE_PATH) else path.partition("/{")[0].rpartition("/")[2]
+    return [object for object in objects if f"{type(object).__name__.lower()}s" == word] or objects
+
+
+async def request_for(site: TwoStackCluster, path: str, object: Any) -> tuple[object, dict[str, str]]:
+    """Return a valid body and query parameters for `path` that leave the object's spec unchanged."""
+    if path == f"{STACKS}/{{name}}":
+        return deployment(object.spec.name, USERS[object.spec.name][1]), {}
+    kind = f"{type(object).__name__.lower()}s"
+    if path.endswith(("/update", "/plan")) and f"/{kind}/" in path:
+        shown = await site.manager.get(f"/{kind}/{object.id}")
+        return shown["Spec"], {"version": str(shown["Version"]["Index"])}
+    return None, {"stdout": "1"} if path.endswith("/logs") else {}
+
+
+async def test_paths_treat_objects_of_another_stack_as_nonexistent(site: TwoStackCluster) -> None:
+    before = site.of("blog")
+    for method, path in site.routes():
+        for object in objects_for_path(path, before)[
+            : None if DEPLOY in ROUTE_POLICY.get(f"{method} {path}", DEPLOY) else 1
+        ]:
+            given, params = await request_for(site, path, object)
+
+            async def request_with_name(name: str) -> StatusAndBody:
+                return await site.ask(ALICE, method, re.sub("{.*?}", name, path), given, **params)  # noqa: B023
+
+            for text in identifiers_of(object):
+                found, nothing = await real_and_missing_responses(text, request_with_name)
+                assert found == nothing, (method, path, text)
+                assert found[0] in (400, 403, 404), (method, path, text)
+    assert site.of("blog") == before
+
+
+async def test_paths_accept_objects_of_the_users_own_stack(site: TwoStackCluster) -> None:
+    assert (await site.ask(ALICE, "GET", f"{LOCATE_PATH}/shop_it.1"))[0] == 200
+    for method, path in site.routes():
+        if DEPLOY not in ROUTE_POLICY.get(f"{method} {path}", ()):
+            continue
+        for object in objects_for_path(path, [*site.of("shop"), *site.manager.store.view().all(Node)])[:1]:
+            given, params = await request_for(site, path, object)
+            name = object.spec.name if isinstance(object, Stack) else object.id
+            status, said = await site.ask(ALICE, method, re.sub("{.*?}", name, path), given, **params)
+            there = any(text in said for text in ("is in use by", "waits for approval", "is no job"))
+            assert status < 300 or there, (method, path, said)
+
+
+async def test_lists_and_filters_exclude_other_stacks(site: TwoStackCluster) -> None:
+    others = site.of("blog")
+    known = [text for object in others for text in identifiers_of(object)]
+    filters = {*services.FILTERS, *tasks.FILTERS, *nodes.FILTERS, *networks.NETWORK_FILTERS, *secrets_configs.FILTERS}
+    for method, path in site.routes():
+        if method != "GET" or "{" in path or path in STREAMING_PATHS:
+            continue
+        status, said = await site.ask(ALICE, method, path)
+        if (roles := ROUTE_POLICY.get(f"GET {path}")) is not None:
+            assert status == (200 if DEPLOY in roles else 403), path
+        assert not [text for text in known if text in said], path
+        for name in ("service", *filters) if status == 200 else ():
+
+            async def request_with_name(text: str) -> StatusAndBody:
+                params = {"service": text} if name == "service" else {}  # noqa: B023
+                return await site.ask(ALICE, "GET", path, filters=json.dumps({name: [text]}), **params)  # noqa: B023
+
+            for text in ("blog_it", next(object.id for object in others if isinstance(object, Service))):
+                found, nothing = await real_and_missing_responses(text, request_with_name)
+                assert found == nothing, (path, name, text)
+
+
+async def test_watch_stream_omits_changes_in_other_stacks(site: TwoStackCluster) -> None:
+    known = [text for one in site.of("blog") for text in identifiers_of(one)]
+    async with site.manager.client.get("/shoal/v1/cluster/watch", headers=forwarded_headers(ALICE)) as response:
+        lines = [await response.content.readline()]
+        for stack, (asker, _) in reversed(USERS.items()):
+            for method, path, given in (
+                ("DELETE", f"/services/{stack}_it", None),
+                ("POST", "/services/create", stack_service_spec(f"{stack}_new", stack)),
+            ):
+                status, said = await site.ask(asker, method, path, given)
+                assert status < 300, said
+        while b"shop_new" not in lines[-1]:
+            lines.append(await response.content.readline())
+    assert not [text for text in (*known, "blog_new") if text.encode() in b"".join(lines)]
+
+
+async def test_registry_hides_repositories_of_other_stacks(site: TwoStackCluster) -> None:
+    """Push permission is checked earlier, by the node (worker/images/registry/auth.py)."""
+    image, layer = fake_digest("image8082"), fake_digest("layer8082")
+    for path, given in (
+        (registry_api.FIND_MANIFEST, {"repository": "N", "reference": "latest"}),
+        (registry_api.FIND_MANIFEST, {"repository": "N", "reference": image}),
+        (registry_api.FIND_BLOB, {"repository": "N", "digest": layer}),
+        (registry_api.TAGS, {"repository": "N"}),
+        (registry_api.REFERRERS, {"repository": "N", "subject": image}),
+        (registry_api.MOUNT, {"repository": "shop/it", "digest": layer, "source": "N"}),
+        (registry_api.MOUNT, {"repository": "shop/it", "digest": layer}),
+        (registry_api.REPOSITORIES, {}),
+        (registry_api.USAGE, {}),
+    ):
+
+        async def request_with_name(name: str) -> StatusAndBody:
+            wanted = {key: name if value == "N" else value for key, value in given.items()}  # noqa: B023
+            return await site.ask(ALICE, "POST", path, wanted)  # noqa: B023
+
+        found, nothing = await real_and_missing_responses("blog/it", request_with_name)
+        assert found == nothing, path
+        assert found[0] == 200, (path, found)
+        assert not re.search(f"blog|{image}|{layer}", found[1]), path
+    assert "shop/it" in (await site.ask(ALICE, "POST", registry_api.REPOSITORIES, {}))[1]
+    images = [f"localhost:5000/blog/{name}" for name in ("it", "none")]
+    told = [
+        await site.ask(ALICE, "POST", "/services/create", stack_service_spec("shop_new", Image=image))
+        for image in images
+    ]
+    assert len({(status, said.replace(image, "N")) for (status, said), image in zip(told, images, strict=True)}) == 1
+
+
+async def test_view_role_sees_everything_except_secrets(site: TwoStackCluster) -> None:
+    vera = Caller("vera", VIEW)
+    secrets = [form for number in "123" for form in (f"hunter{number}", b64encode(f"hunter{number}".encode()).decode())]
+    for method, path in site.routes():
+        if VIEW not in ROUTE_POLICY.get(f"{method} {path}", ()) or path in STREAMING_PATHS:
+            continue
+        assert method == "GET", path
+        for object in objects_for_path(path, [*site.of("shop"), *site.manager.store.view().all(Node)])[:1] or [None]:
+            name = object.spec.name if isinstance(object, Stack) else object.id if object else ""
+            status, said = await site.ask(vera, method, re.sub("{.*?}", name, path), stdout="1")
+            assert status == 200, (path, said)
+            assert not [text for text in secrets if text in said], path
+
+
+def string_field_paths(type: inspect.Type, place: FieldPath = ()) -> Iterator[FieldPath]:
+    """Yield the path of every string field in a request of this type."""
+    match type:
+        case inspect.StructType(fields=fields):
+            for field in fields:
+                yield from string_field_paths(field.type, (*place, field.encode_name))
+        case inspect.ListType(item_type=item) | inspect.VarTupleType(item_type=item):
+            yield from string_field_paths(item, (*place, 0))
+        case inspect.DictType(value_type=value):
+            yield from string_field_paths(value, (*place, STACK_LABEL))
+        case inspect.UnionType(types=types):
+            for one in types:
+                yield from string_field_paths(one, place)
+        case inspect.StrType():
+            yield place
+
+
+def with_field_value(given: Any, place: FieldPath, text: str) -> Any:
+    """Return a copy of `given` with `text` at `place`, creating parent containers as needed."""
+    if not place:
+        return text
+    first, *rest = place
+    if isinstance(first, int):
+        return [with_field_value(given[0] if given else None, tuple(rest), text), *(given or ())[1:]]
+    return {**(given or {}), first: with_field_value((given or {}).get(first), tuple(rest), text)}
+
+
+async def test_no_service_field_can_reference_another_stack(site: TwoStackCluster) -> None:
+    """A reference to another stack's object gets the same response as a reference to a nonexistent one."""
+    before = site.of("blog")
+    shown = await site.manager.get("/services/shop_it")
+    ids = [object.id for object in before if isinstance(object, Secret | Config | Network | Service)]
+    for place in string_field_paths(inspect.type_info(ServiceSpec)):
+
+        async def request_with_name(text: str) -> StatusAndBody:
+            (service,) = site.manager.store.view().find(Service, "name", "shop_it")
+            wanted = with_field_value(shown["Spec"], place, text)  # noqa: B023
+            if (field := str(place[-1])).endswith("ID"):  # noqa: B023
+                wanted = with_field_value(wanted, (*place[:-1], f"{field[:-2]}Name"), "blog_it")  # noqa: B023
+            path = f"/services/{service.id}/update"
+            return await site.ask(ALICE, "POST", path, wanted, version=str(service.version.index))
+
+        wanted = ["blog" if place[-1] == STACK_LABEL else "blog_it"] if not str(place[-1]).endswith("ID") else [*ids]
+        for text in wanted:
+            found, nothing = await real_and_missing_responses(text, request_with_name)
+            assert found == nothing, (place, text)
+            if text == "blog_it" and "not found" in found[1]:
+                wanted += ids
+    assert site.of("blog") == before
+
+
+@pytest.mark.parametrize(
+    ("path", "type"),
+    [("/networks/create", NetworkSpec), ("/secrets/create", SecretSpec), ("/configs/create", ConfigSpec)],
+)
+async def test_no_network_secret_or_config_field_can_reference_another_stack(
+    site: TwoStackCluster, path: str, type: Any
+) -> None:
+    before = site.of("blog")
+    own = {"Name": "shop_new", "Labels": {STACK_LABEL: "shop"}, "Driver": "overlay" if type is NetworkSpec else None}
+
+    async def request_with_name(text: str) -> StatusAndBody:
+        status, said = await site.ask(ALICE, "POST", path, with_field_value(own, place, text))
+        if status == 201:
+            await site.ask(ALICE, "DELETE", path.replace("create", "shop_new"))
+        return status, said if status != 201 else ""
+
+    for place in string_field_paths(inspect.type_info(type)):
+        found, nothing = await real_and_missing_responses(
+            "blog" if place[-1] == STACK_LABEL else "blog_it", request_with_name
+        )
+        assert found == nothing, place
+    assert site.of("blog") == before
+
+
+@pytest.mark.parametrize("section", ["networks", "secrets", "configs", "volumes"])
+@pytest.mark.parametrize("external", [True, False])
+async def test_compose_file_cannot_reference_objects_of_another_stack(
+    site: TwoStackCluster, section: str, external: bool
+) -> None:
+    before = site.of("blog")
+    use = {"type": "volume", "source": "its", "target": "/x"} if section == "volumes" else "its"
+
+    async def request_with_name(text: str) -> StatusAndBody:
+        found = project(web={section: [use], "deploy": {"labels": {COMPOSE_MODE_LABEL: "true"}}}) | {
+            section: {"its": {"name": text, "external": external}}
+        }
+        wanted = deploy_request(found) if external else deploy_request(found, **{f"{section}_its": b"x"})
+        return await site.ask(ALICE, "POST", f"{STACKS}/shop", wanted, **{"dry-run": "1"})
+
+    found, nothing = await real_and_missing_responses("blog_it", request_with_name)
+    assert found == nothing
+    assert found[0] in (400, 403, 404)
+    assert site.of("blog") == before
+
+
+async def test_shared_resource_conflicts_do_not_name_other_stacks(site: TwoStackCluster) -> None:
+    """The conflicts involve ports, subnets, VXLAN IDs and objects that an admin shared with all stacks."""
+    (network,) = (one for one in site.of("blog") if isinstance(one, Network) and one.spec.name == "blog_it")
+    ports = {"EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]}}
+    own = {"Name": "shop_open", "Labels": {STACK_LABEL: "shop", SHARED_LABEL: ""}}
+    opened = {kind: (await site.manager.post(f"/{kind}s/create", own | more))[id] for kind, id, more in SHARED_OBJECTS}
+    file = {"File": {"Name": "x", "UID": "0", "GID": "0", "Mode": 292}}
+    container = {
+        "Image": "busybox",
+        "Secrets": [{"SecretID": opened["secret"], "SecretName": "shop_open"} | file],
+        "Configs": [{"ConfigID": opened["config"], "ConfigName": "shop_open"} | file],
+    }
+    template = {"ContainerSpec": container, "Networks": [{"Target": opened["network"]}]}
+    theirs = {"Name": "blog_new", "Labels": {STACK_LABEL: "blog"}, "TaskTemplate": template}
+    assert (await site.ask(BOB, "POST", "/services/create", theirs | ports))[0] == 201
+    subnet = {"IPAM": {"Config": [{"Subnet": network.ipam.config[0].subnet}]}}
+    wanted = {"Name": "shop_new", "Labels": {STACK_LABEL: "shop"}, "Driver": "overlay"}
+    vni = {"Options": {VNI_OPTION: str(network.vni)}}
+    service = {"Name": "shop_new", "Labels": {STACK_LABEL: "shop"}, "TaskTemplate": {"ContainerSpec": {"Image": "x"}}}
+    for method, path, given in (
+        ("POST", "/services/create", service | ports),
+        ("POST", "/networks/create", wanted | subnet),
+        ("POST", "/networks/create", wanted | vni),
+        *(("DELETE", f"/{kind}s/{id}", None) for kind, id in opened.items()),
+    ):
+        status, said = await site.ask(ALICE, method, path, given)
+        assert (status >= 400, "of another stack" in said) == (True, True), (path, said)
+        assert not [text for one in site.of("blog") for text in identifiers_of(one) if text in said], said

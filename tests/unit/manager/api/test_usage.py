@@ -1,0 +1,79 @@
+"""Tests the usage history API: aggregation across managers and per-user visibility."""
+
+import time
+from collections.abc import AsyncIterator, Mapping
+from dataclasses import replace
+
+import pytest
+from aiohttp.test_utils import TestClient, TestServer
+
+from common.auth import caller
+from common.auth.caller import DEPLOY, Caller
+from common.compose.names import STACK_LABEL
+from common.model import Service, ServiceSpec
+from common.protocol.wire import Usage
+from manager.api.server import create_local_app
+from manager.api.usage import PATH, UsageHistoryApi
+from manager.dispatcher.dispatcher import Dispatcher
+from manager.dispatcher.remote.managers import NoManagers
+from manager.dispatcher.usage.points import SAMPLE_INTERVAL, UsagePoint
+from manager.dispatcher.usage.recorder import UsageRecorder
+from tests.harness.manager import MANAGER_ID, manager
+from tests.unit.manager.api.api import Api
+
+INTERVAL_START = int(time.time()) // SAMPLE_INTERVAL * SAMPLE_INTERVAL
+
+
+class FakePeerManagers(NoManagers):
+    async def usage(
+        self, since: int, step: int, services: frozenset[str] | None
+    ) -> Mapping[str, list[UsagePoint] | None]:
+        return {
+            "m2:2377": [UsagePoint(INTERVAL_START, SAMPLE_INTERVAL, {"web": (1.0, 5, 5)}, {"n2": (1.0, 1, 1)})],
+            "m3:2377": None,
+        }
+
+
+@pytest.fixture
+async def api() -> AsyncIterator[Api]:
+    async with manager() as made:
+        stacks = {"web": "shop", "db": "bank"}
+        specs = {id: ServiceSpec(name=f"{stack}_{id}", labels={STACK_LABEL: stack}) for id, stack in stacks.items()}
+        await made.put(*(Service(id=id, spec=spec) for id, spec in specs.items()))
+        usage = UsageRecorder()
+        usage.add_report(
+            MANAGER_ID, Usage(at=INTERVAL_START, node=(2.0, 2, 2), services={"web": (0.5, 1, 1), "db": (0.1, 1, 1)})
+        )
+        context = replace(
+            made.context, dispatcher=Dispatcher(made.store, others=FakePeerManagers(made.store), usage=usage)
+        )
+        async with TestClient(TestServer(create_local_app(UsageHistoryApi(context).routes(), made.store))) as client:
+            yield Api(made.store, client, made.context.vault)
+
+
+async def test_usage_is_summed_across_managers(api: Api) -> None:
+    found = await api.get(PATH)
+    assert {one["Name"]: [point[2:] for point in one["Points"]] for one in found["Services"]} == {
+        "bank_db": [[0.1, 1, 1]],
+        "shop_web": [[1.5, 6, 6]],
+    }
+    assert [(one["ID"], one["Points"][0][2:]) for one in found["Nodes"]] == [(MANAGER_ID, [2.0, 2, 2])]
+    assert found["Missing"] == ["m3:2377"]
+    named = await api.get(PATH, service="shop_web")
+    assert ([one["ID"] for one in named["Services"]], named["Nodes"]) == (["web"], [])
+
+
+async def test_a_user_of_a_stack_sees_its_services_only(api: Api) -> None:
+    caller.set_caller(Caller("alice", DEPLOY, stacks=("shop",)))
+    headers = caller.caller_headers()
+    caller.set_caller(caller.DAEMON)
+    status, found = await api.call("GET", PATH, headers=headers)
+    assert status == 200
+    assert ([one["ID"] for one in found["Services"]], found["Nodes"]) == (["web"], [])
+    assert (await api.refused("GET", PATH, headers=headers, service="bank_db"))[0] == 404
+
+
+async def test_invalid_since_parameter_is_rejected(api: Api) -> None:
+    assert (await api.refused("GET", PATH, since="soon"))[0] == 400
+    assert (await api.refused("GET", PATH, since=str(INTERVAL_START + 9 * SAMPLE_INTERVAL)))[0] == 400
+    assert (await api.get(PATH, since="0"))["Since"] > 0

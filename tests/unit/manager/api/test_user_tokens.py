@@ -1,0 +1,66 @@
+"""Tests the expiry and revocation of user tokens and dashboard sessions."""
+
+from datetime import UTC, datetime, timedelta
+
+from common.model import Credential, Token, User, UserSpec
+from common.model.user import DASHBOARD
+from manager.state.user_credentials import (
+    MAX_TOKENS,
+    SESSION_LIFETIME,
+    new_dashboard_token,
+    prune_sessions,
+    record_credential_use,
+    revoke_credential,
+    with_session,
+)
+
+NOW = datetime(2026, 1, 1, tzinfo=UTC)
+YEAR, HOUR = timedelta(days=365), timedelta(hours=1)
+LONG_LIVED_TOKEN = Credential(digest=b"long", until=NOW + YEAR)
+USER = User(id="1", spec=UserSpec(name="ann", role="view"), token=LONG_LIVED_TOKEN)
+
+
+def add_dashboard_session(user: User, source: Credential, digest: bytes, now: datetime) -> User:
+    return with_session(user, new_dashboard_token(source, digest, now), now)
+
+
+def dashboard_session_digests(user: User) -> list[bytes]:
+    return [token.digest for token in user.tokens if token.kind == DASHBOARD]
+
+
+def test_dashboard_session_is_extended_by_use() -> None:
+    user = add_dashboard_session(USER, LONG_LIVED_TOKEN, b"page", NOW)
+    assert prune_sessions(user, NOW + SESSION_LIFETIME) == USER
+    later = record_credential_use(user, {b"page"}, NOW + SESSION_LIFETIME - HOUR)
+    assert dashboard_session_digests(prune_sessions(later, NOW + SESSION_LIFETIME)) == [b"page"]
+    assert prune_sessions(later, NOW + 2 * SESSION_LIFETIME) == USER
+    assert record_credential_use(later, {b"page", b"none"}, NOW + SESSION_LIFETIME - HOUR) is later, (
+        "not every use is written down"
+    )
+
+
+def test_dashboard_session_does_not_outlive_its_parent_token() -> None:
+    ending = Credential(digest=b"short", until=NOW + HOUR)
+    user = add_dashboard_session(User(id="1", spec=USER.spec, token=ending), ending, b"page", NOW)
+    assert user.tokens[0].until == ending.until
+    assert record_credential_use(user, {b"page"}, NOW + HOUR / 2).tokens[0].until == ending.until
+    assert revoke_credential(user, b"short", NOW).tokens == []
+
+
+def test_other_tokens_stay_until_they_are_revoked() -> None:
+    """Expired tokens are kept so that users can see why their clients are rejected."""
+    own = Token(digest=b"own", until=NOW + HOUR, name="ci")
+    user = User(id="1", spec=USER.spec, tokens=[own])
+    assert prune_sessions(user, NOW + YEAR) == user
+    assert revoke_credential(user, b"own", NOW).tokens == []
+
+
+def test_session_limit_evicts_the_least_recently_used() -> None:
+    user = USER
+    for number in range(MAX_TOKENS):
+        user = add_dashboard_session(user, LONG_LIVED_TOKEN, str(number).encode(), NOW + timedelta(seconds=number))
+    user = record_credential_use(user, {b"0"}, NOW + HOUR)
+    user = add_dashboard_session(user, LONG_LIVED_TOKEN, b"new", NOW + HOUR)
+    assert len(dashboard_session_digests(user)) == MAX_TOKENS
+    assert {b"0", b"new"} <= {*dashboard_session_digests(user)}
+    assert b"1" not in dashboard_session_digests(user)

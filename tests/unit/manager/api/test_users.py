@@ -1,0 +1,162 @@
+"""Tests the user API: roles, tokens, certificates and validation."""
+
+from base64 import b64encode
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+from aiohttp.test_utils import TestClient, TestServer
+from cryptography import x509
+from msgspec.structs import replace
+
+from common.identity import requests
+from common.model import Node, NodeDescription, NodeSpec, User
+from common.model.feature_gates import SUPPORTED_FEATURES
+from common.model.node import EngineDescription
+from common.protocol import users_api
+from common.version import NODE_VERSION
+from manager.api.routes import routes
+from manager.api.server import create_local_app
+from manager.api.users import PATH
+from manager.state.user_credentials import iter_credentials
+from tests.harness.manager import CLUSTER, Manager, manager
+from tests.unit.manager.api.api import Api
+
+
+@pytest.fixture
+async def server() -> AsyncIterator[Manager]:
+    async with manager() as made:
+        yield made
+
+
+@pytest.fixture
+async def api(server: Manager) -> AsyncIterator[Api]:
+    app = create_local_app(routes(server.context), server.store)
+    async with TestClient(TestServer(app)) as client:
+        yield Api(server.store, client, server.context.vault)
+
+
+def _user(api: Api, name: str) -> User:
+    return api.store.view().find(User, "name", name)[0]
+
+
+async def test_a_token_is_shown_once_and_kept_as_its_digest(api: Api) -> None:
+    made = await api.post(PATH, {"Name": "alice", "Role": "deploy", "Stacks": ["shop", "blog", "shop"]})
+    user = _user(api, "alice")
+    assert user.token.digest == users_api.credential_digest(made["Token"].encode())
+    (shown,) = await api.get(PATH)
+    assert shown == await api.get(f"{PATH}/alice")
+    assert shown["Spec"] == {"Name": "alice", "Role": "deploy", "Stacks": ["blog", "shop"], "Web": []}
+    assert "TokenUntil" in shown
+    assert "CertificateUntil" not in shown
+    assert made["Token"] not in str(shown)
+
+
+async def test_user_certificate_cannot_authenticate_a_node_or_server(api: Api) -> None:
+    _, csr = requests.generate_key_and_csr()
+    made = await api.post(PATH, {"Name": "shoal-manager", "Role": "view", "CSR": csr, "Expires": 3600})
+    certificate = x509.load_pem_x509_certificate(made["Certificate"].encode())
+    assert certificate.subject.rfc4514_string() == f"O={CLUSTER},OU=shoal-user,CN={made['ID']}"
+    usage = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+    assert [*usage] == [x509.ExtendedKeyUsageOID.CLIENT_AUTH]
+    names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    assert names.get_values_for_type(x509.DNSName) == ["shoal-user", made["ID"]]
+
+
+async def test_renewal_revokes_the_previous_token(api: Api) -> None:
+    first = await api.post(PATH, {"Name": "ci", "Role": "view"})
+    second = await api.post(f"{PATH}/ci/renew", {})
+    assert first["Token"] != second["Token"]
+    assert _user(api, "ci").token.digest == users_api.credential_digest(second["Token"].encode())
+
+
+async def test_update_preserves_unspecified_fields(api: Api) -> None:
+    await api.post(PATH, {"Name": "ci", "Role": "deploy", "Stacks": ["shop"]})
+    before = _user(api, "ci")
+    assert (await api.call("POST", f"{PATH}/ci/update", {"Stacks": ["blog"]}))[0] == 204
+    assert (_user(api, "ci").spec.stacks, _user(api, "ci").token) == (["blog"], before.token)
+    assert (await api.call("POST", f"{PATH}/ci/update", {"Role": "view"}))[0] == 204
+    assert _user(api, "ci").spec.stacks == []
+    assert (await api.refused("POST", f"{PATH}/ci/update", {"Role": "deploy"}))[0] == 400
+    assert (await api.call("DELETE", f"{PATH}/ci"))[0] == 204
+    assert (await api.refused("DELETE", f"{PATH}/ci"))[0] == 404
+
+
+@pytest.mark.parametrize(
+    ("wish", "status", "sentence"),
+    [
+        ({"Name": "Alice"}, 400, "invalid user name 'Alice'"),
+        ({"Name": "a" * 64}, 400, "at most 63"),
+        ({"Name": "a:b"}, 400, "invalid user name"),
+        ({"Name": ""}, 400, "invalid user name"),
+        ({"Role": "root"}, 400, "invalid role 'root': it is admin, deploy, view or metrics"),
+        ({"Role": "deploy"}, 400, "needs the stacks"),
+        ({"Stacks": ["shop"]}, 400, "stacks are for the role deploy"),
+        ({"Role": "deploy", "Stacks": ["a b"]}, 400, "invalid stack name 'a b'"),
+        ({"Role": "deploy", "Stacks": [f"s{n}" for n in range(101)]}, 400, "too many"),
+        ({"Expires": 1}, 400, "out of range"),
+        ({"CSR": "x"}, 400, "invalid certificate request"),
+        ({"Name": "taken"}, 409, "user taken already exists"),
+    ],
+)
+async def test_invalid_user_request_is_rejected(api: Api, wish: dict[str, Any], status: int, sentence: str) -> None:
+    await api.post(PATH, {"Name": "taken", "Role": "view"})
+    found, message = await api.refused("POST", PATH, {"Name": "new", "Role": "view", **wish})
+    assert found == status
+    assert sentence in message
+    assert api.store.view().count(User) == 1
+
+
+async def test_a_node_without_a_cluster_has_no_users(manager: Api) -> None:
+    assert await manager.refused("POST", PATH, {"Name": "ci", "Role": "view"}) == (
+        503,
+        "this node has no certificates yet: run `swarm init` first",
+    )
+
+
+async def test_a_user_has_several_tokens_each_with_a_name(api: Api) -> None:
+    first = (await api.post(PATH, {"Name": "ci", "Role": "view"}))["Token"]
+    made = [await api.post(f"{PATH}/ci/tokens", {"Name": name, "Expires": 3600}) for name in ("build", "night run")]
+    assert len({first, *(one["Token"] for one in made)}) == 3
+    listed = await api.get(f"{PATH}/ci/tokens")
+    assert [(one["Name"], one["Kind"], "UsedAt" in one) for one in listed] == [
+        ("", "token", False),
+        ("build", "token", False),
+        ("night run", "token", False),
+    ]
+    assert {one.digest for _, one in iter_credentials(_user(api, "ci"))} == {
+        users_api.credential_digest(text.encode()) for text in (first, *(one["Token"] for one in made))
+    }
+    assert (await api.call("DELETE", f"{PATH}/ci/tokens/{listed[1]['ID']}"))[0] == 204
+    assert (await api.call("DELETE", f"{PATH}/ci/tokens/{listed[0]['ID']}"))[0] == 204
+    assert [one["Name"] for one in await api.get(f"{PATH}/ci/tokens")] == ["night run"]
+    for method, path, body, status, sentence in (
+        ("DELETE", f"/{listed[1]['ID']}", None, 404, "`shoal user tokens ci` shows them"),
+        ("POST", "", {"Name": "night run"}, 409, "has a token night run already"),
+        ("POST", "", {"Name": "a\nb"}, 400, "invalid name of a token"),
+        ("POST", "", {"Name": ""}, 400, "invalid name of a token"),
+        ("POST", "", {"Name": "x", "Expires": 1}, 400, "out of range"),
+    ):
+        found, message = await api.refused(method, f"{PATH}/ci/tokens{path}", body)
+        assert (found, sentence in message) == (status, True), message
+
+
+async def test_additional_tokens_are_rejected_while_a_manager_is_outdated(api: Api, server: Manager) -> None:
+    """The dashboard therefore keeps using its current token until every manager is upgraded."""
+    token = (await api.post(PATH, {"Name": "ann", "Role": "admin"}))["Token"]
+    engine = EngineDescription(engine_version="0.1")
+    older = Node(id="old", spec=NodeSpec(role="manager"), description=NodeDescription(hostname="old", engine=engine))
+    await server.put(older)
+    passed_on = EngineDescription(engine_version=NODE_VERSION)  # the older manager dropped unknown fields
+    newer = replace(older, id="new", description=NodeDescription(hostname="new", engine=passed_on))
+    await server.put(newer)
+    status, message = await api.refused("POST", f"{PATH}/ann/tokens", {"Name": "x"})
+    assert (status, "manager old is of an earlier release" in message) == (409, True)
+    await server.put(
+        replace(server.node("new"), description=replace(newer.description, task_fields=SUPPORTED_FEATURES))
+    )
+    asked = {"user": _user(api, "ann").id, "digest": b64encode(users_api.credential_digest(token.encode())).decode()}
+    assert await api.post(users_api.DASHBOARD_TOKEN_PATH, asked) == {"token": ""}
+    upgraded = replace(older.description, task_fields=SUPPORTED_FEATURES)
+    await server.put(replace(server.node("old"), description=upgraded))
+    assert (await api.post(users_api.DASHBOARD_TOKEN_PATH, asked))["token"]

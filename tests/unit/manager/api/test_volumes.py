@@ -1,0 +1,178 @@
+"""Tests the cluster volume API: listing, moving, replica checks and removal."""
+
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.model import (
+    Cluster,
+    Node,
+    NodeDescription,
+    NodeSpec,
+    NodeStatus,
+    Volume,
+    VolumeHome,
+    VolumeHomeSpec,
+    VolumeSpec,
+    VolumeState,
+)
+from common.model.feature_gates import SUPPORTED_FEATURES
+from manager.api import volume_checks
+from manager.api.events import change_events
+from manager.api.volumes import PATH
+from manager.store.base import ObjectChange, Put, View
+from tests.unit.manager.api.api import NODE, Api
+from tests.unit.manager.api.test_deploy_role import ALICE
+from tests.unit.manager.api.test_services import make_service_spec
+from tests.unit.manager.api.test_stack_isolation import forwarded_headers
+
+NOW = datetime(2026, 1, 1, tzinfo=UTC)
+
+
+def spec_with_volume(name: str, stack: str, source: str) -> dict[str, Any]:
+    mount = {"Type": "volume", "Source": source, "Target": "/data"}
+    template = {"ContainerSpec": {"Image": "busybox", "Mounts": [mount]}}
+    return make_service_spec(name, Labels={STACK_LABEL: stack, COMPOSE_MODE_LABEL: ""}, TaskTemplate=template)
+
+
+async def test_list_shows_primary_nodes_and_services_of_each_volume(manager: Api) -> None:
+    await manager.post("/services/create", spec_with_volume("shop_db", "shop", "shop_data"))
+    node = manager.store.view().get(Node, NODE)
+    assert node is not None
+    description = replace(node.description, volumes=["blog_data", "shop_data"])
+    await manager.store.commit([Put(replace(node, description=description))])
+    await manager.settle()
+    blog, shop = await manager.get(PATH)
+    where = [{"Name": NODE, "State": node.status.state}]
+    assert shop == {"Name": "shop_data", "Home": shop["Home"], "Nodes": where, "Services": ["shop_db"]}
+    assert (blog["Name"], blog["Home"], blog["Services"]) == ("blog_data", "", [])
+    status, seen = await manager.call("GET", PATH, headers=forwarded_headers(ALICE))
+    assert (status, [volume["Name"] for volume in seen]) == (200, ["shop_data"])
+
+
+async def add_replicated_volume(manager: Api) -> None:
+    """Add five nodes and the volume shop_data, with its primary on node1 and a replica on node2."""
+    nodes = [
+        Node(
+            id=f"node{number}",
+            spec=NodeSpec(labels={"disk": "fast"} if number < 4 else {}),
+            status=NodeStatus(state="ready" if number < 5 else "down"),
+            description=NodeDescription(hostname=f"host{number}", task_fields=SUPPORTED_FEATURES),
+        )
+        for number in range(1, 6)
+    ]
+    states = {
+        "node1": VolumeState(number=2, size=4096),
+        "node2": VolumeState(number=2, taken=NOW, size=4000),
+        "node3": VolumeState(aside=["shop_data.before-2"]),
+    }
+    home = VolumeHome(
+        id="home",
+        spec=VolumeHomeSpec(name="shop_data", copies=1),
+        node_id="node1",
+        number=2,
+        copies=["node2"],
+        states=states,
+    )
+    await manager.store.commit([*map(Put, nodes), Put(home)])
+
+
+async def test_list_shows_size_replicas_and_preserved_data(manager: Api) -> None:
+    await add_replicated_volume(manager)
+    (found,) = await manager.get(PATH)
+    assert (found["Home"], found["Size"], found["Wanted"]) == ("host1", 4096, 1)
+    assert found["Copies"] == [{"Node": "host2", "State": "ready", "Taken": "2026-01-01T00:00:00Z"}]
+    assert found["Aside"] == [{"Node": "host3", "Name": "shop_data.before-2"}]
+
+
+async def test_volume_move_can_be_redirected_and_canceled(manager: Api) -> None:
+    await add_replicated_volume(manager)
+    for node, moving in (("host3", "host3"), ("host2", "host2"), ("host1", "")):
+        assert (await manager.call("POST", f"{PATH}/shop_data/move", {"Node": node}))[0] == 204
+        (found,) = await manager.get(PATH)
+        assert found["Moving"] == moving
+
+
+@pytest.mark.parametrize(
+    ("volume", "node", "words"),
+    [
+        ("shop_data", "host9", "node host9 not found"),
+        ("shop_data", "host5", "node host5 takes no volumes now: it is in state down"),
+        ("shop_data", "host4", "service shop_db, which uses the volume, may not run on node host4"),
+        ("nothing", "host2", "no such volume: nothing"),
+    ],
+)
+async def test_invalid_volume_move_is_rejected(manager: Api, volume: str, node: str, words: str) -> None:
+    await add_replicated_volume(manager)
+    service = spec_with_volume("shop_db", "shop", "shop_data")
+    service["TaskTemplate"]["Placement"] = {"Constraints": ["node.labels.disk == fast"]}
+    await manager.post("/services/create", service)
+    _, said = await manager.refused("POST", f"{PATH}/{volume}/move", {"Node": node})
+    assert words in said
+
+
+async def test_move_to_a_node_without_enough_space_is_rejected(manager: Api) -> None:
+    await add_replicated_volume(manager)
+    node = manager.store.view().get(Node, "node3")
+    assert node is not None
+    await manager.store.commit([Put(replace(node, description=replace(node.description, room=3000)))])
+    _, said = await manager.refused("POST", f"{PATH}/shop_data/move", {"Node": "host3"})
+    assert said == "node host3 has no room for the volume: it takes 4.1kB, about 3kB may be used there"
+
+
+async def test_placement_tracking_can_be_enabled_for_all_services(manager: Api) -> None:
+    assert (await manager.call("POST", PATH, {"Homes": True}))[0] == 204
+    (cluster,) = manager.store.view().all(Cluster)
+    assert cluster.homes
+
+
+async def replica_findings(manager: Api, hours: float) -> list[str]:
+    """Return the doctor's replica findings as of `hours` after the snapshot was taken."""
+    view = manager.store.view()
+    later = cast(View, SimpleNamespace(all=view.all, get=view.get, find=view.find, now=NOW + timedelta(hours=hours)))
+    return [finding.text for finding in volume_checks.check_replicas(later)]
+
+
+async def test_doctor_reports_stale_or_missing_replicas(manager: Api) -> None:
+    await add_replicated_volume(manager)
+    (home,) = manager.store.view().all(VolumeHome)
+    age = (home.created_at - NOW).total_seconds() / 3600  # hours from the snapshot to the placement's creation
+    assert await replica_findings(manager, age) == []
+    assert "no copy that is younger than" in (await replica_findings(manager, age + 1))[0]
+    troubled = home.states | {"node2": VolumeState(trouble="no space left on node host2")}
+    await manager.store.commit([Put(replace(home, states=troubled))])
+    assert await replica_findings(manager, age + 1) == [
+        "volume shop_data has none of 1 copies: no space left on node host2"
+    ]
+    more = replace(home, spec=replace(home.spec, copies=2))
+    await manager.store.commit([Put(replace(more, version=manager.store.view().get(VolumeHome, home.id).version))])  # type: ignore[union-attr]
+    (said,) = await replica_findings(manager, age + 1)
+    assert said.startswith("volume shop_data has 1 of 2 copies: no other node can have a copy: ")
+    assert "not ready: host5" in said
+
+
+async def test_primary_change_emits_a_volume_event(manager: Api) -> None:
+    await add_replicated_volume(manager)
+    (home,) = manager.store.view().all(VolumeHome)
+    (event,) = change_events(ObjectChange(home, replace(home, node_id="node2", number=3)))
+    told = {"name": "shop_data", "home.new": "node2", "home.old": "node1"}
+    assert (event["Type"], event["Action"], event["Actor"]["Attributes"]) == ("volume", "update", told)
+    assert [*change_events(ObjectChange(home, replace(home, states={})))] == []
+    assert [*change_events(ObjectChange(None, home))] == []
+
+
+async def test_volume_can_be_removed_cluster_wide_only_when_unused(manager: Api) -> None:
+    await add_replicated_volume(manager)
+    await manager.post("/services/create", spec_with_volume("shop_db", "shop", "shop_data"))
+    _, said = await manager.refused("DELETE", f"{PATH}/shop_data")
+    assert said == "volume shop_data is in use by service shop_db: remove it first"
+    assert (await manager.call("DELETE", "/services/shop_db"))[0] == 200
+    assert (await manager.refused("DELETE", f"{PATH}/nothing"))[0] == 404
+    for _ in range(2):
+        assert (await manager.call("DELETE", f"{PATH}/shop_data"))[0] == 204
+    (wish,) = manager.store.view().all(Volume)
+    assert wish.spec == VolumeSpec(name="shop_data")

@@ -1,0 +1,265 @@
+"""Tests the API for services' web routes: validation, conflicts and status."""
+
+import asyncio
+from base64 import b64encode
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from common.model import Node, Secret, Service, Task, TaskState, TaskStatus
+from manager.api.web import PATH
+from manager.dispatcher.dispatcher import Dispatcher
+from manager.store.base import Put
+from tests.harness.certificates import CertificateAuthority
+from tests.unit.manager.api.api import NODE, Api
+from tests.unit.manager.api.test_services import make_service_spec
+
+SHOP = {"Host": "shop.example.com"}
+NO_TASK = "no task is ready: no suitable node (1 node is unknown)"
+
+
+async def create(manager: Api, name: str, **more: Any) -> str:
+    answer = await manager.post("/services/create", make_service_spec(name, **more))
+    await manager.settle()
+    return answer["ID"]
+
+
+async def test_route_is_exclusive_unless_all_services_set_a_weight(manager: Api) -> None:
+    await create(manager, "web", Web=[SHOP])
+    for same in ({"Web": [SHOP]}, {"Labels": {"shoal.web": "shop.example.com"}}, {"Web": [{**SHOP, "Weight": 1}]}):
+        status, text = await manager.refused("POST", "/services/create", make_service_spec("other", **same))
+        assert status == 400
+        assert text.startswith("web address shop.example.com is already in use by service 'web'")
+    await create(manager, "api", Web=[{**SHOP, "Path": "/api"}])
+    await create(manager, "blue", Web=[{"Host": "www.example.com", "Weight": 9}])
+    await create(manager, "green", Web=[{"Host": "www.example.com", "Weight": 1}])
+
+
+@pytest.mark.parametrize(
+    ("address", "sentence"),
+    [
+        ({"Host": "Shop.example.com"}, "write the name in lower case"),
+        ({"Host": "10.0.0.1"}, "10.0.0.1 is an IP address, and HTTPS needs a name: write http://10.0.0.1, or a name"),
+        ({**SHOP, "Also": ["10.0.0.1"]}, "HTTPS needs a name"),
+        ({"Host": "shop.1", "TLS": "off"}, "'shop.1' does not appear to be an IPv4 or IPv6 address"),
+        ({**SHOP, "Port": 70000}, "port 70000 is not within 1 to 65535"),
+        ({**SHOP, "TLS": "maybe"}, "unknown tls 'maybe': use off, both, passthrough"),
+        ({**SHOP, "Rate": "20"}, "write requests of one client in a time, as 20/s"),
+        ({**SHOP, "Headers": {"X-A": "a\r\nSet-Cookie: b"}}, "invalid header 'X-A'"),
+        ({**SHOP, "Redirect": "example.com"}, "'example.com' is no address as https://shop.example.com"),
+        ({**SHOP, "Allow": ["10.0.0.0/99"]}, "10.0.0.0/99"),
+        ({**SHOP, "Errors": {"200": "page"}}, "there is no own page for status '200'"),
+    ],
+)
+async def test_invalid_route_settings_are_rejected(manager: Api, address: dict[str, Any], sentence: str) -> None:
+    status, text = await manager.refused("POST", "/services/create", make_service_spec(Web=[address]))
+    assert status == 400
+    assert sentence in text
+
+
+async def test_ports_80_and_443_stay_with_their_first_user(manager: Api) -> None:
+    http = {"EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 80}]}}
+    await create(manager, "here", Web=[{"Host": "web.shop.localhost"}])
+    first = await create(manager, "first", **http)
+    await create(manager, "web", Web=[SHOP])
+    found = await manager.get(f"/services/{first}")
+    again = {**make_service_spec("first", **http), "Labels": {"a": "b"}}
+    await manager.post(f"/services/{first}/update", again, version=str(found["Version"]["Index"]))
+    http["EndpointSpec"]["Ports"][0]["PublishedPort"] = 443
+    status, text = await manager.refused("POST", "/services/create", make_service_spec("late", **http))
+    assert status == 400
+    assert text.startswith(
+        "port '443/tcp' is already in use by the web addresses of service 'web', for shop.example.com"
+    )
+
+
+async def test_ready_endpoint_waits_for_nodes_to_catch_up(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    called, done = asyncio.Event(), asyncio.Event()
+
+    async def caught_up(_: Dispatcher) -> None:
+        called.set()
+        await done.wait()
+
+    monkeypatch.setattr(Dispatcher, "wait_for_endpoints_applied", caught_up)
+    asked = asyncio.create_task(manager.call("GET", f"{PATH}/ready"))
+    await called.wait()
+    assert not asked.done()
+    done.set()
+    assert await asked == (200, {})
+
+
+async def test_config_shared_by_two_routes_is_released_with_the_service(manager: Api) -> None:
+    page = (await manager.post("/configs/create", {"Name": "page", "Data": "PGI+"}))["ID"]
+    errors = {"Errors": {"503": page, "404": page}}
+    id = await create(manager, "web", Web=[{**SHOP, **errors}, {"Host": "www.example.com", **errors}])
+    assert (await manager.refused("DELETE", f"/configs/{page}"))[0] == 400
+    assert await manager.call("DELETE", f"/services/{id}") == (200, None)
+    assert await manager.call("DELETE", f"/configs/{page}") == (204, None)
+
+
+async def test_rejected_raw_lines_are_reported_only_for_their_route(manager: Api) -> None:
+    await create(manager, "good", Web=[SHOP])
+    await create(manager, "bad", Web=[{"Host": "bad.example.com", "Raw": ["no such thing"]}])
+    node = next(iter(manager.store.view().all(Node)))
+    said = replace(node.description, raw_refusals={"bad.example.com": "unknown keyword 'no'"})
+    await manager.store.commit([Put(replace(node, description=said))])
+    told = {one["Service"]: one["Troubles"] for one in await manager.get(PATH)}
+    assert "its raw lines are left out: unknown keyword 'no'" in told["bad"]
+    assert not any("raw lines" in trouble for trouble in told["good"])
+
+
+async def test_only_the_first_route_or_port_replaces_tasks(manager: Api) -> None:
+    """The tasks are replaced because the running ones are not on a network that other nodes can route to."""
+    id = await create(manager, "web")
+    versions = []
+    for more in ({"Web": [SHOP]}, {"Web": [SHOP], "EndpointSpec": {"Ports": [{"TargetPort": 80}]}}, {}):
+        found = await manager.get(f"/services/{id}")
+        version = str(found["Version"]["Index"])
+        await manager.post(
+            f"/services/{id}/update", make_service_spec(**more), {"User-Agent": "shoal"}, version=version
+        )
+        await manager.settle()
+        service = manager.store.view().get(Service, id)
+        assert service is not None
+        versions.append(service.spec_version.index)
+    assert versions == [2, 2, 2]
+
+
+async def test_route_list_shows_targets_and_errors(manager: Api) -> None:
+    id = await create(manager, "web", Web=[SHOP], Labels={"shoal.web": "web.internal", "shoal.web.port": "8000"})
+    shop, internal = await manager.get(PATH)
+    assert (shop["URL"], shop["Service"], shop["Port"]) == ("https://shop.example.com", "web", 0)
+    assert shop["Troubles"] == [NO_TASK, "its certificate is on the way"]
+    assert (internal["Address"], internal["Port"], internal["Troubles"]) == ("web.internal", 8000, [NO_TASK])
+    assert (shop["Pending"], internal["Pending"]) == (True, False)
+
+    (task,) = manager.store.view().find(Task, "service", id)
+    running = TaskStatus(state=TaskState.RUNNING, timestamp=task.created_at)
+    node = manager.store.view().get(Node, NODE)
+    assert node is not None
+    away = replace(node, description=replace(node.description, web="nginx uses port 443"))
+    await manager.store.commit([Put(replace(task, status=running)), Put(away)])
+    shop, internal = await manager.get(PATH)
+    assert shop["Troubles"][0] == "its image exposes no TCP port, or several: name one, as shop.example.com:8000"
+    assert internal["Troubles"] == ["node node0: nginx uses port 443"]
+    assert internal["Nodes"] == {"node0": "nginx uses port 443"}
+    assert "let DNS name other nodes" in internal["Steps"]["node node0: nginx uses port 443"]
+
+
+async def test_route_list_shows_pending_health_check_and_unicode_names(manager: Api) -> None:
+    plain, shop = {"Host": "10.0.0.1", "TLS": "off"}, {"Host": "xn--bcher-kva.example", "Path": "/neu"}
+    id = await create(manager, "web", Web=[plain, shop])
+    (task,) = manager.store.view().find(Task, "service", id)
+    starting = TaskStatus(state=TaskState.STARTING, timestamp=task.created_at, healthy=False)
+    await manager.store.commit([Put(replace(task, status=starting))])
+    plain, shop = await manager.get(PATH)
+    assert (plain["URL"], plain["Troubles"]) == ("http://10.0.0.1", ["no task is ready: waiting for its health check"])
+    assert (shop["URL"], shop["Shown"]) == ("https://xn--bcher-kva.example/neu", "https://bücher.example/neu")
+
+
+async def test_route_with_custom_certificate_reports_its_status(manager: Api, tmp_path: Path) -> None:
+    """The route list warns before the certificate expires, and exposes no key or password."""
+    authority = CertificateAuthority(tmp_path / "ca")
+
+    async def create_route(text: str, **more: Any) -> Any:
+        name = f"pair{len(manager.store.view().all(Secret))}"
+        await manager.post("/secrets/create", {"Name": name, "Data": b64encode(text.encode()).decode()})
+        await create(manager, name, Web=[{"Host": f"{name}.example.com", "Certificate": name, **more}])
+        return (await manager.get(PATH))[-1]
+
+    def issue_pem(name: str, days: tuple[int, int]) -> str:
+        return "".join(file.read_text() for file in reversed(authority.issue(name, use="server", days=days)))
+
+    good = await create_route(issue_pem("good", (1, 89)), Strip=True, Rate="20/s", Users=["ann:$2y$05$x"])
+    assert good["Settings"] == {"Certificate": "pair0", "Strip": True, "Rate": "20/s", "Users": ["ann"]}
+    assert good["Certificate"]["Issuer"] == "test CA"
+    assert good["Certificate"]["Until"] == good["Until"]
+    assert good["Troubles"] == [NO_TASK]
+    ending = await create_route(issue_pem("ending", (80, 10)))
+    assert ending["Troubles"][1].startswith("the certificate of secret pair1 ends in 10 days: ")
+    none = await create_route("no certificate")
+    assert none["Certificate"] is None
+    assert none["Troubles"][1].startswith("secret pair2 has no certificate")
+
+
+async def test_service_lists_urls_only_while_a_node_serves_them(manager: Api) -> None:
+    await create(manager, "web", Web=[SHOP, {"Host": "web.internal", "TLS": "off", "Path": "/a"}])
+    urls = ["https://shop.example.com", "http://web.internal/a"]
+    assert (await manager.get("/services/web"))["URLs"] == urls
+    (shown,) = await manager.get("/services")
+    assert shown["URLs"] == urls
+    node = manager.store.view().get(Node, NODE)
+    assert node is not None
+    await manager.store.commit([Put(replace(node, description=replace(node.description, web="nginx uses port 443")))])
+    assert "URLs" not in await manager.get("/services/web")
+
+
+async def test_plan_shows_routes(manager: Api) -> None:
+    async def field_changes(**web: Any) -> dict[str, tuple[str, str]]:
+        body = {"Project": {"services": {"web": {"image": "busybox", **web}}}}
+        plan = await manager.post("/shoal/v1/cluster/stacks/shop", body)
+        return {field["Name"]: (field.get("Old", ""), field.get("New", "")) for field in plan["Steps"][-1]["Shown"]}
+
+    assert (await field_changes(**{"x-shoal": {"web": "shop.example.com"}}))["x-shoal.web"] == (
+        "",
+        "https://shop.example.com",
+    )
+    labels = {"shoal.web": "shop.example.com, http://shop.example.com/old"}
+    changed = await field_changes(deploy={"labels": labels})
+    assert changed["x-shoal.web"] == (
+        "https://shop.example.com",
+        "https://shop.example.com, http://shop.example.com/old",
+    )
+
+
+def traefik_labels(host: str, **more: str) -> dict[str, str]:
+    return {"traefik.enable": "true", "traefik.http.routers.r.rule": f"Host(`{host}`)"} | {
+        f"traefik.http.{name.replace('__', '.')}": value for name, value in more.items()
+    }
+
+
+async def set_label_source(manager: Api, labels: str) -> None:
+    await manager.call("POST", f"{PATH}/settings", {"Labels": labels})
+    await manager.settle()
+
+
+async def test_traefik_labels_create_routes_only_while_enabled(manager: Api) -> None:
+    """Enabling the labels replaces the tasks, which must join the network that the proxies route over."""
+    id = await create(manager, "web", Labels=traefik_labels("shop.example.com"))
+    await create(
+        manager, "old", TaskTemplate={"ContainerSpec": {"Image": "x", "Labels": traefik_labels("old.example.com")}}
+    )
+    await create(manager, "other", Labels={"a": "b"})
+    await create(manager, "same", Labels=traefik_labels("old.example.com"))
+
+    def version(name: str) -> int:
+        return next(found for found in manager.store.view().all(Service) if found.spec.name == name).spec_version.index
+
+    assert await manager.get(PATH) == []
+    await set_label_source(manager, "traefik")
+    old, same, shop = await manager.get(PATH)
+    assert [one["URL"] for one in (old, same, shop)] == [*["https://old.example.com"] * 2, "https://shop.example.com"]
+    assert old["Troubles"][-1] == "service same has this address, too"
+    await manager.call("DELETE", "/services/same")
+    assert [version(name) for name in ("web", "old", "other")] == [2, 2, 1]
+    status, text = await manager.refused("POST", "/services/create", make_service_spec("more", Web=[SHOP]))
+    assert (status, text.partition(":")[0]) == (
+        400,
+        f"web address shop.example.com is already in use by service 'web' ({id})",
+    )
+    made = await manager.post(
+        "/services/create",
+        make_service_spec("new", Labels=traefik_labels("new.example.com", routers__r__service="a@file")),
+    )
+    router = "traefik.http.routers.r gives no web address: service a@file is none of these labels"
+    assert made["Warnings"] == [router, "so it has no web address by its labels"]
+
+    found = await manager.get(f"/services/{id}")
+    await manager.post(f"/services/{id}/update", make_service_spec("web"), version=str(found["Version"]["Index"]))
+    await set_label_source(manager, "")
+    assert await manager.get(PATH) == []
+    back = str((await manager.get(f"/services/{id}"))["Version"]["Index"])
+    await manager.post(f"/services/{id}/update", make_service_spec("web"), version=back, rollback="previous")
+    assert await manager.get(PATH) == [], "a rollback brings the labels back, not what they meant"

@@ -1,0 +1,135 @@
+"""Tests the doctor's checks of route hostnames, proxies and the ACME CA."""
+
+import asyncio
+import socket
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from email.utils import formatdate
+
+import pytest
+
+from common.model import Cluster, Node, NodeDescription, NodeStatus, Service, ServiceSpec, WebConfig, WebRoute
+from common.net.local_addresses import is_link_scoped
+from common.protocol.checkup import ERROR, UNKNOWN, WARNING
+from common.web.service_routes import CLUSTER_PROBE_PATH
+from manager.api import web_doctor
+from manager.api.web_dns import HostnameChecker, HostnameProblem
+from manager.api.web_probe import ProxyProber
+from manager.store.base import Put, View
+from manager.store.memory_log import MemoryLog
+from manager.store.store import open_store
+from tests.harness.ports import free_port
+from tests.unit.manager.api.api import Api
+
+LOOPBACK = "127.0.0.1"
+SHOP = "shop.example.com"
+
+
+@asynccontextmanager
+async def canned_server(*answers: str) -> AsyncIterator[tuple[int, list[str]]]:
+    """Run a server that writes `answers` and closes the connection. Yield its port and the requests it receives."""
+    asked: list[str] = []
+
+    async def handle_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        asked.append((await reader.readuntil(b"\r\n\r\n")).decode())
+        for text in answers:
+            writer.write(text.encode())
+            await writer.drain()
+        writer.close()
+
+    async with await asyncio.start_server(handle_connection, LOOPBACK, 0) as made:
+        yield made.sockets[0].getsockname()[1], asked
+
+
+@asynccontextmanager
+async def cluster_view(*hosts: str, config: WebConfig = WebConfig()) -> AsyncIterator[View]:  # noqa: B008 (it is immutable)
+    """Yield a view with a service that has these routes, and one node, which is down so that it is never probed."""
+    async with open_store(MemoryLog()) as store:
+        node = Node(id="n", description=NodeDescription(hostname="n"), status=NodeStatus(state="down", addr=LOOPBACK))
+        spec = ServiceSpec(name="web", web=[WebRoute(host=host, tls="off") for host in hosts])
+        await store.commit([Put(Cluster(id="c", web=config)), Put(node), Put(Service(id="s", spec=spec))])
+        yield store.view()
+
+
+async def test_cluster_marker_distinguishes_own_proxies_from_other_servers() -> None:
+    ours = ProxyProber("the-mark", {})
+    async with canned_server("HTTP/1.1 200 OK\r\n\r\n", "the-mark") as (port, asked):
+        assert await ours.probe(LOOPBACK, SHOP, port) == ""
+        assert await ProxyProber("another", {}).probe(LOOPBACK, SHOP, port) == f"another server answers at port {port}"
+    assert asked[0].startswith(f"GET {CLUSTER_PROBE_PATH} HTTP/1.1\r\nHost: {SHOP}\r\n")
+    closed = free_port()
+    assert await ours.probe(LOOPBACK, SHOP, closed) == f"nothing answers at port {closed} (Connection refused)"
+
+
+async def test_probe_sends_proxy_header_only_to_nodes_that_trust_the_sender() -> None:
+    async with canned_server("the-mark") as (port, asked):
+        for nodes in ({LOOPBACK: "n"}, {}):
+            assert await ProxyProber("the-mark", nodes, ["127.0.0.0/8"]).probe(LOOPBACK, SHOP, port) == ""
+    assert [text.partition(" ")[0] for text in asked] == ["PROXY", "GET"]
+
+
+@pytest.mark.parametrize(
+    ("code", "level", "text"),
+    [
+        (socket.EAI_NONAME, WARNING, "DNS does not know the name"),
+        (socket.EAI_AGAIN, UNKNOWN, "the name could not be looked up on a manager's machine: "),
+    ],
+)
+async def test_unresolvable_hostnames_are_reported_in_one_finding(code: int, level: str, text: str) -> None:
+    def fake_resolve(_: str) -> list[str]:
+        raise socket.gaierror(code, "no answer")
+
+    names = HostnameChecker(fake_resolve)
+    async with cluster_view("a.example", "b.example", "web.shop.localhost", "wiki.internal") as view:
+        (found,) = await web_doctor.check_web_routes(view, [], names)
+    assert (found.level, found.topic) == (level, "web")
+    assert found.text.startswith(f"a.example, b.example: {text}")
+    assert found.next
+    listed = [*names.problems_for(WebRoute(host="www.a.example", also=["a.example"]))]
+    assert listed == ([f"a.example: {text}"] if level == WARNING else [])
+
+
+async def test_local_hostnames_are_not_resolved() -> None:
+    def fake_resolve(host: str) -> list[str]:
+        raise AssertionError(host)
+
+    async with cluster_view("web.shop.localhost", "wiki.internal") as view:
+        assert await web_doctor.check_web_routes(view, [], HostnameChecker(fake_resolve)) == []
+
+
+async def test_recheck_resolves_only_hostnames_that_failed(manager: Api) -> None:
+    asked = []
+
+    def fake_resolve(host: str) -> list[str]:
+        asked.append(host)
+        return []  # the lookup no longer fails
+
+    names = HostnameChecker(fake_resolve)
+    names.problems[SHOP] = HostnameProblem("DNS does not know the name", "")
+    await names.recheck_failed(manager.store.view(), ["other.example"])
+    assert asked == []
+    await names.recheck_failed(manager.store.view(), [SHOP, "other.example"])
+    assert (asked, names.problems) == ([SHOP], {})
+
+
+def test_link_local_and_unspecified_addresses_are_recognized() -> None:
+    found = {
+        place: is_link_scoped(place) for place in ("fe80::1%eth0", "::ffff:0.0.0.0", "127.0.0.1", "10.0.0.1", "web")
+    }
+    assert found == {"fe80::1%eth0": True, "::ffff:0.0.0.0": True, "127.0.0.1": False, "10.0.0.1": False, "web": False}
+
+
+@pytest.mark.parametrize(("apart", "level"), [(0, ""), (60, WARNING), (-3600, ERROR)])
+async def test_clock_skew_against_the_ca_is_reported(apart: int, level: str) -> None:
+    date = formatdate(time.time() + apart, usegmt=True)
+    async with canned_server(f"HTTP/1.1 200 OK\r\nDate: {date}\r\nContent-Length: 2\r\n\r\n{{}}") as (port, _):
+        found = await web_doctor.check_acme_ca(WebConfig(directory=f"http://{LOOPBACK}:{port}/dir"))
+    assert [one.level for one in found] == ([level] if level else [])
+    assert all("the certificate authority's" in one.text for one in found)
+
+
+async def test_unreachable_ca_is_a_warning() -> None:
+    (found,) = await web_doctor.check_acme_ca(WebConfig(directory=f"https://{LOOPBACK}:{free_port()}/dir"))
+    assert found.level == WARNING
+    assert f"{LOOPBACK}:" in found.text

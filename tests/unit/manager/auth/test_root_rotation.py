@@ -1,0 +1,238 @@
+"""Tests root CA rotation step by step against an in-memory store."""
+
+from collections.abc import AsyncIterator
+
+import pytest
+from msgspec.structs import replace
+
+from common.errors import Conflict, InvalidArgument, Unavailable
+from common.identity.token import JoinToken
+from common.model import Cluster, ClusterSpec, Node, NodeDescription, NodeStatus
+from common.model.node import CAConfig, ExternalCA, TLSInfo
+from manager.auth.ca.authority import initialize_ca, issuing_root, unseal_root_key
+from manager.auth.ca.rotation import apply_cluster_spec, must_renew
+from manager.auth.ca.tokens import build_join_tokens
+from manager.loops.root_rotation import RootRotationLoop
+from manager.state.vault import Vault
+from manager.store.base import Delete, ObjectChange, Put
+from manager.store.memory_log import MemoryLog
+from manager.store.store import StateStore, open_store
+from tests.harness.root_certificates import make_root_ca
+
+VAULT = Vault(bytes(32))
+
+
+class RotationCluster:
+    """Models a cluster of three nodes, of which `down` is unreachable. Nodes act only when the test calls `trust` or `renew`."""
+
+    def __init__(self, store: StateStore) -> None:
+        self._store = store
+        self._loop = RootRotationLoop()
+
+    @property
+    def cluster(self) -> Cluster:
+        return next(iter(self._store.view().all(Cluster)))
+
+    def node(self, id: str) -> Node:
+        found = self._store.view().get(Node, id)
+        assert found is not None
+        return found
+
+    async def respecify(self, **config: object) -> None:
+        spec = ClusterSpec(ca_config=CAConfig(**config))  # type: ignore[arg-type]
+        await self._store.commit([Put(apply_cluster_spec(self.cluster, spec, VAULT))])
+        await self.settle()
+
+    async def put(self, cluster: Cluster) -> None:
+        await self._store.commit([Put(cluster)])
+
+    async def trust(self, *ids: str) -> None:
+        """Make the nodes report the cluster's current trust bundle."""
+        for id in ids:
+            told = self.node(id).description.tls_info or TLSInfo()
+            await self._tell(id, replace(told, trust_root=self.cluster.tls_info.trust_root))
+
+    async def renew(self, *ids: str) -> None:
+        """Make the nodes report a certificate from the current issuing root."""
+        for id in ids:
+            await self._tell(id, self.cluster.tls_info)
+
+    async def remove(self, id: str) -> None:
+        await self._store.commit([Delete(self.node(id))])
+        await self.settle()
+
+    async def _tell(self, id: str, told: TLSInfo) -> None:
+        node = self.node(id)
+        await self._store.commit([Put(replace(node, description=NodeDescription(tls_info=told)))])
+        await self.settle()
+
+    async def settle(self) -> None:
+        while changes := self._loop.reconcile(self._store.view(), "root"):
+            await self._store.commit(changes)  # type: ignore[arg-type]
+
+
+@pytest.fixture
+async def world() -> AsyncIterator[RotationCluster]:
+    async with open_store(MemoryLog()) as store:
+        states = {"a": "ready", "b": "ready", "down": "down"}
+        await store.commit([Put(initialize_ca(Cluster(id="cluster0"), VAULT))])
+        await store.commit([Put(Node(id=id, status=NodeStatus(state=state))) for id, state in states.items()])
+        made = RotationCluster(store)
+        await made.renew("a", "b", "down")
+        yield made
+
+
+async def test_root_rotation_proceeds_in_three_phases(world: RotationCluster) -> None:
+    before = world.cluster
+    await world.respecify(force_rotate=1)
+    first = world.cluster
+    assert first.root_rotation is not None
+    assert (first.root_ca, build_join_tokens(first, VAULT)) == (before.root_ca, build_join_tokens(before, VAULT))
+    assert issuing_root(first) == before.root_ca
+    assert first.tls_info.trust_root == first.root_rotation.root.certificate + before.tls_info.trust_root
+    assert first.tls_info.cert_issuer_public_key == before.tls_info.cert_issuer_public_key
+    assert not must_renew(first, world.node("a"))
+
+    await world.trust("a")
+    assert world.cluster == first
+    await world.trust("b")  # the down node does not block this phase
+    second = world.cluster
+    assert second.root_rotation is not None
+    assert second.root_rotation.issuing
+    assert issuing_root(second) == first.root_rotation.root
+    assert second.tls_info.cert_issuer_public_key != before.tls_info.cert_issuer_public_key
+    assert must_renew(second, world.node("a"))
+
+    await world.renew("a", "b")
+    assert not must_renew(world.cluster, world.node("a"))
+    assert world.cluster.root_rotation is not None  # finishing would lock out the down node
+    await world.renew("down")
+    last = world.cluster
+    assert last.root_rotation is None
+    assert last.root_ca is not None
+    assert last.root_ca == replace(first.root_rotation.root, cross_signed="")
+    assert last.tls_info.trust_root == last.root_ca.certificate
+    shown = build_join_tokens(last, VAULT)
+    for token in (shown.worker, shown.manager):
+        assert JoinToken.parse(token).find_pinned_root(last.root_ca.certificate)
+    assert last.spec.ca_config.force_rotate == 1
+
+
+async def test_rotation_without_cross_signature_waits_for_down_nodes(world: RotationCluster) -> None:
+    await world.respecify(force_rotate=1)
+    cluster = world.cluster
+    assert cluster.root_rotation is not None
+    alone = replace(cluster.root_rotation, root=replace(cluster.root_rotation.root, cross_signed=""))
+    await world.put(replace(cluster, root_rotation=alone))
+    await world.trust("a", "b")
+    assert issuing_root(world.cluster) == world.cluster.root_ca  # the down node could not verify the new root
+    await world.trust("down")
+    assert issuing_root(world.cluster) == alone.root
+
+
+async def test_removing_lost_node_completes_rotation(world: RotationCluster) -> None:
+    await world.respecify(force_rotate=1)
+    await world.trust("a", "b")
+    await world.renew("a", "b")
+    assert world.cluster.root_rotation is not None
+    await world.remove("down")
+    assert world.cluster.root_rotation is None
+
+
+async def test_rotation_to_user_supplied_root_stores_its_key_encrypted(world: RotationCluster) -> None:
+    pair = make_root_ca()
+    await world.respecify(signing_ca_cert=pair.certificate, signing_ca_key=pair.key)
+    rotation = world.cluster.root_rotation
+    assert rotation is not None
+    assert rotation.root.certificate == pair.certificate
+    assert unseal_root_key(rotation.root, VAULT) == pair.key
+    assert world.cluster.spec.ca_config == CAConfig()
+    with pytest.raises(Unavailable):
+        unseal_root_key(rotation.root, Vault(b"x" * 32))
+    await world.respecify(signing_ca_cert=pair.certificate, signing_ca_key=pair.key)  # repeating it is a no-op
+    assert world.cluster.root_rotation == rotation
+
+
+async def test_rotation_can_be_replaced_or_canceled_before_new_root_issues(world: RotationCluster) -> None:
+    await world.respecify(force_rotate=1)
+    first = world.cluster.root_rotation
+    await world.respecify(force_rotate=2)
+    assert world.cluster.root_rotation not in (None, first)
+    old = world.cluster.root_ca
+    assert old is not None
+    await world.respecify(signing_ca_cert=old.certificate, force_rotate=2)
+    assert world.cluster.root_rotation is None
+    assert world.cluster.tls_info.trust_root == old.certificate
+
+
+async def test_issuing_rotation_can_only_be_completed_or_reverted(world: RotationCluster) -> None:
+    old = world.cluster.root_ca
+    assert old is not None
+    await world.respecify(force_rotate=1)
+    await world.trust("a", "b")
+    await world.renew("a")
+    with pytest.raises(Conflict, match="under way"):
+        await world.respecify(force_rotate=2)
+    await world.respecify(signing_ca_cert=old.certificate, force_rotate=1)
+    assert issuing_root(world.cluster).certificate == old.certificate
+    assert issuing_root(world.cluster).cross_signed  # join tokens pin the other root until completion
+    assert must_renew(world.cluster, world.node("a"))
+    assert not must_renew(world.cluster, world.node("b"))
+    await world.renew("a")
+    assert (world.cluster.root_ca, world.cluster.root_rotation) == (old, None)
+
+
+async def test_other_ca_settings_do_not_start_rotation(world: RotationCluster) -> None:
+    before = world.cluster
+    await world.respecify(node_cert_expiry=7200 * 10**9)
+    assert world.cluster.root_rotation is None
+    assert world.cluster.root_ca == before.root_ca
+
+
+@pytest.mark.parametrize(
+    ("config", "sentence"),
+    [
+        ({"signing_ca_cert": make_root_ca().certificate}, "needs its key"),
+        ({"signing_ca_key": make_root_ca().key, "force_rotate": 1}, "certificate is missing"),
+        ({"external_cas": [ExternalCA(url="https://ca", ca_cert=make_root_ca().certificate)]}, "another root"),
+    ],
+)
+async def test_inconsistent_ca_config_is_rejected(
+    world: RotationCluster, config: dict[str, object], sentence: str
+) -> None:
+    with pytest.raises(InvalidArgument, match=sentence):
+        await world.respecify(**config)
+
+
+async def test_new_root_with_same_subject_is_rejected(world: RotationCluster) -> None:
+    one, other = make_root_ca(name="ours"), make_root_ca(name="ours")
+    await world.respecify(signing_ca_cert=one.certificate, signing_ca_key=one.key)
+    await world.trust("a", "b", "down")
+    await world.renew("a", "b", "down")
+    assert world.cluster.root_rotation is None
+    with pytest.raises(InvalidArgument, match="same subject"):
+        await world.respecify(signing_ca_cert=other.certificate, signing_ca_key=other.key)
+
+
+async def test_malformed_trust_root_report_counts_as_not_trusting(world: RotationCluster) -> None:
+    await world.respecify(force_rotate=1)
+    await world._tell("a", TLSInfo(trust_root="nonsense"))
+    await world.trust("b")
+    rotation = world.cluster.root_rotation
+    assert rotation is not None
+    assert not rotation.issuing
+
+
+def test_loop_is_triggered_by_tls_info_changes_and_node_removal() -> None:
+    loop, node = RootRotationLoop(), Node(id="a")
+    told = replace(node, description=NodeDescription(tls_info=TLSInfo(trust_root="x")))
+    assert loop.keys(ObjectChange(node, told)) == ["root"]
+    assert loop.keys(ObjectChange(node, None)) == ["root"]
+    assert loop.keys(ObjectChange(told, replace(told, description=replace(told.description, hostname="h")))) == []
+    assert loop.keys(ObjectChange(Cluster(id="c"), Cluster(id="c"))) == []
+
+
+def test_rotation_is_rejected_before_swarm_init() -> None:
+    spec = ClusterSpec(ca_config=CAConfig(force_rotate=1))
+    with pytest.raises(Conflict, match="swarm init"):
+        apply_cluster_spec(Cluster(id="c"), spec, VAULT)

@@ -1,0 +1,149 @@
+"""Tests which ACME certificates are ordered, and when."""
+
+from collections.abc import AsyncIterator
+from datetime import timedelta
+
+import pytest
+from msgspec.structs import replace
+
+from common.model import (
+    EPOCH,
+    Node,
+    NodeDescription,
+    NodeSpec,
+    Service,
+    ServiceSpec,
+    WebCertificate,
+    WebCertificateSpec,
+    WebRoute,
+)
+from common.model.node import EngineDescription
+from manager.controllers.certificates import desired
+from manager.store.base import Delete, Put
+from manager.store.memory_log import MemoryLog
+from manager.store.store import StateStore, open_store
+
+DAY = timedelta(days=1)
+
+
+@pytest.fixture
+async def store() -> AsyncIterator[StateStore]:
+    async with open_store(MemoryLog()) as made:
+        yield made
+
+
+async def set_routes(store: StateStore, *hosts: str, name: str = "web", **more: object) -> None:
+    old = store.view().get(Service, name)
+    spec = ServiceSpec(name=name, web=[WebRoute(host=host, **more) for host in hosts])  # type: ignore[arg-type]
+    await store.commit([Put(replace(old, spec=spec) if old else Service(id=name, spec=spec))])
+
+
+async def reconcile_certificates(store: StateStore) -> list[list[str]]:
+    """Apply the pending changes and return the hostnames of each certificate."""
+    if changes := [*desired.reconcile_certificates(store.view())]:
+        await store.commit(changes)
+    assert [*desired.reconcile_certificates(store.view())] == []
+    return sorted(one.spec.names for one in store.view().all(WebCertificate))
+
+
+def certificate(name: str = "a.example", **more: object) -> WebCertificate:
+    return WebCertificate(id=name, spec=WebCertificateSpec(name=name, names=[name]), **more)  # type: ignore[arg-type]
+
+
+async def test_hostnames_of_one_domain_added_together_share_a_certificate(store: StateStore) -> None:
+    await set_routes(store, "shop.example.com", "api.example.com", "example.org", also=["www.example.org"])
+    assert await reconcile_certificates(store) == [
+        ["api.example.com", "shop.example.com"],
+        ["example.org", "www.example.org"],
+    ]
+    await set_routes(store, "new.example.com", name="other")
+    assert ["new.example.com"] in await reconcile_certificates(store)
+
+
+async def test_no_certificate_for_local_plain_http_or_custom_certificate_routes(store: StateStore) -> None:
+    await set_routes(store, "web.shop.localhost", "shop.internal")
+    await set_routes(store, "plain.example.com", name="plain", tls="off")
+    await set_routes(store, "own.example.com", name="own", certificate="mine")
+    assert await reconcile_certificates(store) == []
+
+
+async def test_wildcard_covers_direct_subdomains_only(store: StateStore) -> None:
+    await set_routes(store, "*.example.com", "shop.example.com", "example.com", "a.b.example.com")
+    assert await reconcile_certificates(store) == [["*.example.com", "a.b.example.com", "example.com"]]
+
+
+async def test_certificate_is_deleted_with_its_last_hostname(store: StateStore) -> None:
+    await set_routes(store, "shop.example.com", "api.example.com")
+    await reconcile_certificates(store)
+    await set_routes(store, "api.example.com")
+    ((found),) = await reconcile_certificates(store)
+    assert found == ["api.example.com", "shop.example.com"]  # the unused name is dropped on renewal
+    (one,) = store.view().all(WebCertificate)
+    assert desired.names_still_needed(one, desired.required_hostnames(store.view())) == ["api.example.com"]
+    await set_routes(store)
+    assert await reconcile_certificates(store) == []
+
+
+def test_renewal_time_follows_lifetime_or_ca_suggestion() -> None:
+    for days, after in ((90, 60), (6, 3)):
+        made = desired.record_issuance(certificate(), ["a.example"], "chain", b"key", (EPOCH, EPOCH + days * DAY), None)
+        assert made.renew_at == EPOCH + after * DAY
+    advised = desired.record_issuance(
+        certificate(), ["a.example"], "chain", b"key", (EPOCH, EPOCH + 90 * DAY), EPOCH + 9 * DAY
+    )
+    assert advised.renew_at == EPOCH + 9 * DAY
+
+
+def test_backoff_allows_five_attempts_in_the_first_hour() -> None:
+    """Let's Encrypt allows only five failed validations per hostname and hour."""
+    one, tries = certificate(), [EPOCH]
+    for _ in range(12):
+        (change,) = desired.record_failure(one, tries[-1], "no such name", ["a.example"])
+        assert isinstance(change, Put)
+        assert isinstance(change.object, WebCertificate)
+        one = change.object
+        tries.append(one.next_try)
+    assert sum(at - EPOCH < timedelta(hours=1) for at in tries) == 5
+    assert tries[-1] - tries[-2] == desired.MAX_RETRY_DELAY
+
+
+def test_hostnames_that_fail_validation_are_split_off() -> None:
+    both = replace(certificate(), spec=WebCertificateSpec(name="a.example", names=["a.example", "b.example"]))
+    good, bad = (
+        change.object for change in desired.record_failure(both, EPOCH, "b.example: no such name", ["b.example"])
+    )
+    assert isinstance(good, WebCertificate)
+    assert isinstance(bad, WebCertificate)
+    assert (good.spec.names, good.next_try, good.trouble) == (["a.example"], EPOCH, "")
+    assert (bad.spec.names, bad.failures, bad.trouble) == (["b.example"], 1, "b.example: no such name")
+    assert good.id != bad.id
+
+
+async def test_orders_respect_weekly_rate_limit_per_domain(store: StateStore) -> None:
+    now = store.view().now
+    known = [
+        certificate(f"{number}.example.com", chain="chain", since=now - timedelta(hours=number))
+        for number in range(desired.MAX_CERTIFICATES_PER_WEEK)
+    ]
+    await store.commit(map(Put, known[1:]))
+    new = certificate("new.example.com")
+    assert desired.next_order_time(store.view(), new) == EPOCH
+    await store.commit([Put(known[0])])
+    assert desired.next_order_time(store.view(), new) == known[-1].since + desired.WEEK
+    assert desired.next_order_time(store.view(), certificate("new.example.org")) == EPOCH
+
+
+async def test_removing_service_deletes_its_certificates(store: StateStore) -> None:
+    await set_routes(store, "shop.example.com")
+    await reconcile_certificates(store)
+    service = store.view().get(Service, "web")
+    assert service is not None
+    await store.commit([Delete(service)])
+    assert await reconcile_certificates(store) == []
+
+
+async def test_no_certificate_is_stored_while_a_manager_runs_an_older_release(store: StateStore) -> None:
+    await set_routes(store, "shop.example.com")
+    old = NodeDescription(hostname="n1", engine=EngineDescription(engine_version="29.7.0"))
+    await store.commit([Put(Node(id="n1", spec=NodeSpec(role="manager"), description=old))])
+    assert await reconcile_certificates(store) == []

@@ -1,0 +1,70 @@
+"""Tests the notification receiver API: validation and protection of secrets."""
+
+from collections.abc import AsyncIterator
+
+import pytest
+from aiohttp.test_utils import TestClient, TestServer
+from msgspec.structs import replace
+
+from common.model import NodeDescription, Receiver
+from common.model.feature_gates import RECEIVERS, SUPPORTED_FEATURES
+from common.model.node import EngineDescription
+from manager.api.server import create_local_app
+from manager.controllers.notifications.endpoints import MAX_RECEIVERS, PATH, ReceiversApi
+from tests.harness.manager import MANAGER_ID, Manager, manager
+from tests.unit.manager.api.api import Api
+
+HOOK = {"Name": "ops", "Address": "https://example.com/secret-path", "Password": "secret-word"}
+
+
+@pytest.fixture
+async def server() -> AsyncIterator[Manager]:
+    async with manager() as made:
+        yield made
+
+
+@pytest.fixture
+async def api(server: Manager) -> AsyncIterator[Api]:
+    app = create_local_app(ReceiversApi(server.context).routes(), server.store)
+    async with TestClient(TestServer(app)) as client:
+        yield Api(server.store, client, server.context.vault)
+
+
+async def test_receiver_address_is_encrypted_and_never_returned(api: Api) -> None:
+    await api.post(PATH, HOOK)
+    (shown,) = await api.get(PATH)
+    assert shown == await api.get(f"{PATH}/ops")
+    assert (shown["Server"], shown["Spec"]["Form"]) == ("https://example.com", "webhook")
+    (stored,) = api.store.view().all(Receiver)
+    assert "secret" not in f"{shown}{stored}"
+    assert await api.call("DELETE", f"{PATH}/ops") == (204, None)
+    assert await api.get(PATH) == []
+
+
+async def test_invalid_receiver_is_rejected_without_leaking_secrets(api: Api) -> None:
+    await api.post(PATH, HOOK)
+    for wish, status, reason in (
+        (HOOK, 409, "receiver ops already exists"),
+        (HOOK | {"Name": "a b"}, 400, "invalid name 'a b'"),
+        (HOOK | {"Name": "b", "Topics": ["news"]}, 400, "unknown topic 'news': there are services, nodes"),
+        (HOOK | {"Name": "b", "Form": "fax"}, 400, "invalid form 'fax'"),
+        (HOOK | {"Name": "b", "Form": "mail"}, 400, "mail needs an address that begins with smtp://"),
+        (HOOK | {"Name": "b", "Stacks": ["a/b"]}, 400, "stack"),
+        (HOOK | {"Name": "b", "After": -1}, 400, "24 hours"),
+    ):
+        found, said = await api.refused("POST", PATH, wish)
+        assert (found, reason in said) == (status, True), said
+        assert "secret" not in said
+    for number in range(1, MAX_RECEIVERS):
+        await api.post(PATH, HOOK | {"Name": f"n{number}"})
+    assert (await api.refused("POST", PATH, HOOK | {"Name": "more"}))[0] == 409
+
+
+async def test_receivers_are_rejected_while_a_manager_is_outdated(server: Manager, api: Api) -> None:
+    older = NodeDescription(hostname="m1", engine=EngineDescription(engine_version="28"), task_fields=["users"])
+    await server.put(replace(server.node(MANAGER_ID), description=older))
+    refused = "manager m1 is of an earlier release, which knows no receivers of messages: upgrade it first"
+    assert await api.refused("POST", PATH, HOOK) == (409, refused)
+    assert RECEIVERS in SUPPORTED_FEATURES
+    await server.put(replace(server.node(MANAGER_ID), description=replace(older, task_fields=SUPPORTED_FEATURES)))
+    await api.post(PATH, HOOK)

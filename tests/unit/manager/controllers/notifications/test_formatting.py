@@ -1,0 +1,123 @@
+"""Tests notification formats and destinations, including the escaping of user-supplied text."""
+
+from datetime import UTC, datetime
+from email import message_from_bytes
+from email.policy import default
+from typing import Any
+
+import pytest
+
+from common.errors import InvalidArgument
+from common.model import Alert
+from manager.controllers.notifications.destination import Destination, display_address, validate_destination
+from manager.controllers.notifications.formatting import (
+    MAX_LISTED_ALERTS,
+    Notification,
+    build_email,
+    build_http_request,
+    build_notification,
+)
+
+AT = datetime(2026, 1, 2, tzinfo=UTC)
+INJECTION_TEXT = "it <!channel> ended\r\nBcc: all@example.com\x1b[31m ``` @everyone &lt;"
+
+
+def _message(*texts: str, end: str = "") -> Notification:
+    said = {text: Alert(topic="services", about=text, text=text, next="`shoal ps`", end=end) for text in texts}
+    return build_notification("r", said, "c", "m1", AT)
+
+
+def test_slack_message_escapes_user_text_and_limits_length() -> None:
+    text = build_http_request("slack", Destination(address="https://hooks.slack.com/x"), _message(INJECTION_TEXT))[1][
+        "text"
+    ]
+    assert text.count("```") == 2
+    assert text.endswith("```")
+    assert not {"<", ">", "\x1b", "\r"} & {*text}
+    assert "it ‹!channel› ended Bcc: all@example.com [31m ''' @everyone &lt;" in text
+    many = build_http_request(
+        "slack", Destination(address="https://hooks.slack.com/x"), _message(*(str(n) * 999 for n in range(9)))
+    )
+    assert len(many[1]["text"]) < 2000
+
+
+def test_mail_subject_cannot_inject_headers() -> None:
+    target = Destination(address="smtp://mail", sender="shoal@example.com", to=["a@example.com", "b@example.com"])
+    data = build_email(target, _message(f"{INJECTION_TEXT} ü"))
+    read = message_from_bytes(data, policy=default)
+    assert read["To"] == "a@example.com, b@example.com"
+    assert read["Bcc"] is None
+    assert read["Subject"].strip().startswith("Shoal: it <!channel> ended Bcc: all@example.com")
+    assert data.isascii()
+    assert max(map(len, data.split(b"\r\n"))) < 999
+
+
+def test_notification_lists_the_first_alerts_and_counts_the_rest() -> None:
+    made = _message(*(f"service {n}" for n in range(MAX_LISTED_ALERTS + 3)))
+    assert made.title == f"Shoal: service 0 (and {MAX_LISTED_ALERTS + 2} more)"
+    assert "and 3 more faults" in made.text
+    assert len(made.faults) == MAX_LISTED_ALERTS + 3
+    assert made.type == "fault"
+    assert made.id == _message(*(f"service {n}" for n in range(MAX_LISTED_ALERTS + 3))).id, (
+        "said twice, it can be told apart"
+    )
+
+
+def test_ntfy_topic_is_sent_in_the_body() -> None:
+    url, sent = build_http_request(
+        "ntfy", Destination(address="https://me:pw@ntfy.example.com/base/ops"), _message("x")
+    )
+    assert (str(url), sent["topic"], sent["priority"]) == ("https://me:pw@ntfy.example.com/base", "ops", 4)
+
+
+@pytest.mark.parametrize(
+    ("address", "form", "shown"),
+    [
+        ("https://example.com/hooks/mine?key=1", "webhook", "https://example.com"),
+        ("https://hooks.slack.com/services/T0/B0/x", "slack", "https://hooks.slack.com"),
+        ("https://chat.example.com:8443/hooks/" + "a1" * 13, "slack", "https://chat.example.com:8443"),
+        ("https://discord.com/api/webhooks/12/x-y_z", "slack", "https://discord.com"),
+        ("https://ntfy.sh/topic", "ntfy", "https://ntfy.sh"),
+        ("http://[::1]:81/x", "webhook", "http://[::1]:81"),
+    ],
+)
+def test_format_is_inferred_from_the_address(address: str, form: str, shown: str) -> None:
+    target, found = validate_destination(Destination(address=address), "")
+    assert (found, display_address(target)) == (form, shown)
+    assert target.address.endswith("/slack") == ("discord" in address)
+
+
+def test_smtp_address_selects_mail_and_hides_the_user() -> None:
+    target = Destination(address="smtp://me%40example.com@mail.example.com:25", sender="a@b.c", to=["d@e.f"])
+    assert validate_destination(target, "")[1] == "mail"
+    assert target.url.user == "me@example.com"
+    assert display_address(target) == "smtp://mail.example.com:25"
+
+
+@pytest.mark.parametrize(
+    ("wrong", "reason"),
+    [
+        ({"address": "example.com"}, "invalid address"),
+        ({"address": "https://a b/"}, "invalid address"),
+        ({"address": "https://a:99999/"}, "invalid address"),
+        ({"address": "file:///etc/passwd"}, "invalid address"),
+        ({"address": "https://a/\n"}, "invalid address"),
+        ({"address": "https://a/" + "x" * 4000}, "at most 4000"),
+        ({"address": "https://ntfy.sh/"}, "ends with a topic"),
+        ({"address": "https://a/", "to": ["a@b.c"]}, "are for mail"),
+        ({"address": "smtp://a"}, "--from and --to"),
+        ({"address": "smtp://a", "sender": "a@b.c", "to": ["a@b.c\nBcc: d@e.f"]}, "invalid mail address"),
+        ({"address": "smtp://a", "sender": "a@b.c", "to": ["<a@b.c>"]}, "invalid mail address"),
+    ],
+)
+def test_invalid_destination_is_rejected(wrong: dict[str, Any], reason: str) -> None:
+    with pytest.raises(InvalidArgument, match=reason):
+        validate_destination(Destination(**wrong), "")
+
+
+def test_secrets_echoed_in_a_response_are_redacted() -> None:
+    target = Destination(
+        address="https://me:password1@a.example/services/T0/secret-token?key=abcdefgh", password="hushhush"
+    )
+    told = target.redact("no /services/T0/secret-token, no secret-token, no password1, no hushhush")
+    assert not [word for word in ("secret", "password1", "hush") if word in told]

@@ -1,0 +1,68 @@
+"""A change after an idle period is sent immediately, and the changes of a burst are sent together."""
+
+import asyncio
+
+import pytest
+
+from manager.dispatcher.debounce import (
+    MAX_ROUND_INTERVAL,
+    MAX_SERIES_WAIT,
+    MIN_ROUND_INTERVAL,
+    SERIES_GAP,
+    TARGET_MESSAGE_RATE,
+    AssignmentDebouncer,
+    round_interval,
+)
+from tests.harness import virtual_time
+
+
+def test_delay_grows_with_message_count() -> None:
+    assert round_interval(1) == MIN_ROUND_INTERVAL
+    assert round_interval(TARGET_MESSAGE_RATE // 2) == 0.5
+    assert round_interval(TARGET_MESSAGE_RATE * 100) == MAX_ROUND_INTERVAL
+
+
+async def test_duplicate_requests_coalesce_and_late_ones_run_in_the_next_round() -> None:
+    debounce, turns = AssignmentDebouncer(), list[str]()
+    second = asyncio.Event()
+
+    def one() -> None:
+        turns.append("one")
+        debounce.schedule(two)
+
+    def two() -> None:
+        turns.append("two")
+        second.set()
+
+    running = asyncio.create_task(debounce.run())
+    debounce.schedule(one)
+    debounce.schedule(one)
+    await asyncio.sleep(0)
+    await asyncio.sleep(0)
+    assert turns == ["one"]
+    async with asyncio.timeout(5):
+        await second.wait()
+    assert turns == ["one", "two"]
+    running.cancel()
+
+
+@pytest.mark.parametrize(("changes", "rounds"), [(1, 1), (20, 1), (int(1.5 * MAX_SERIES_WAIT / (SERIES_GAP / 2)), 2)])
+def test_burst_is_flushed_at_its_end_and_periodically_if_long(changes: int, rounds: int) -> None:
+    async def run_scenario(loop: virtual_time.VirtualTimeLoop) -> None:
+        debounce, told = AssignmentDebouncer(), list[float]()
+        running = asyncio.create_task(debounce.run())
+
+        def record_flush() -> None:
+            told.append(loop.time())
+
+        for _ in range(changes):
+            debounce.schedule(record_flush)
+            debounce.expect_series()
+            last = loop.time()
+            await asyncio.sleep(SERIES_GAP / 2)
+        await asyncio.sleep(MAX_SERIES_WAIT)
+        running.cancel()
+        assert len(told) == rounds
+        assert told[-1] - last == pytest.approx(SERIES_GAP, abs=SERIES_GAP / 4)
+
+    virtual_time.run(run_scenario)

@@ -1,0 +1,64 @@
+"""A heartbeat is acknowledged only after a quorum confirms that the leader that received it was still the leader afterward."""
+
+from collections.abc import AsyncIterator
+
+import pytest
+
+from manager.dispatcher.heartbeat_acks import HeartbeatAcks, SessionHeartbeat
+from manager.dispatcher.remote.managers import LeaderHeartbeatAck
+from manager.store.memory_log import MemoryLog
+from manager.store.store import StateStore, open_store
+
+
+class FakeClock:
+    now = 1000.0
+
+    def __call__(self) -> float:
+        return self.now
+
+
+@pytest.fixture
+async def store() -> AsyncIterator[StateStore]:
+    async with open_store(MemoryLog()) as opened:
+        yield opened
+
+
+def relay_heartbeat(
+    certainty: HeartbeatAcks, sign: SessionHeartbeat, at: float, hearing: LeaderHeartbeatAck | None
+) -> float:
+    certainty.record_heartbeat(sign, at)
+    certainty.record_leader_receipt(certainty.take_pending(), hearing)
+    return sign.acked_at
+
+
+async def test_heartbeat_is_acked_once_leadership_is_confirmed_after_it(store: StateStore) -> None:
+    follower, sign = HeartbeatAcks(store, FakeClock()), SessionHeartbeat()
+    assert relay_heartbeat(follower, sign, 1.0, LeaderHeartbeatAck(term=3, heard=50.0, led=49.9, revision=7)) == 0.0
+    assert relay_heartbeat(follower, sign, 2.0, LeaderHeartbeatAck(term=3, heard=51.0, led=49.9, revision=8)) == 0.0
+    assert relay_heartbeat(follower, sign, 3.0, LeaderHeartbeatAck(term=3, heard=52.0, led=50.5, revision=9)) == 1.0
+    assert sign.revision == 7
+
+
+async def test_new_leader_does_not_ack_heartbeats_from_an_earlier_term(store: StateStore) -> None:
+    follower, sign = HeartbeatAcks(store, FakeClock()), SessionHeartbeat()
+    relay_heartbeat(follower, sign, 1.0, LeaderHeartbeatAck(term=3, heard=50.0, led=49.0, revision=7))
+    assert relay_heartbeat(follower, sign, 2.0, LeaderHeartbeatAck(term=4, heard=10.0, led=90.0, revision=8)) == 2.0
+    assert (
+        relay_heartbeat(follower, SessionHeartbeat(), 3.0, LeaderHeartbeatAck(term=0, heard=10.0, led=90.0, revision=8))
+        == 0.0
+    ), "it does not lead yet"
+
+
+async def test_leader_on_older_release_acks_no_heartbeats(store: StateStore) -> None:
+    assert relay_heartbeat(HeartbeatAcks(store, FakeClock()), SessionHeartbeat(), 1.0, None) == 0.0
+
+
+async def test_leader_also_needs_quorum_to_ack_its_own_sessions(store: StateStore) -> None:
+    clock = FakeClock()
+    leader, sign = HeartbeatAcks(store, clock), SessionHeartbeat()
+    assert relay_heartbeat(leader, sign, 1.0, leader.make_receipt()) == 0.0
+    clock.now += 1
+    await leader._confirm_leadership()
+    assert relay_heartbeat(leader, sign, 2.0, leader.make_receipt()) == 2.0
+    clock.now += 1
+    assert relay_heartbeat(leader, sign, 3.0, leader.make_receipt()) == 2.0, "it may have lost the others since"

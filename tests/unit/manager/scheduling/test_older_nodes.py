@@ -1,0 +1,80 @@
+"""Tests that tasks using Shoal's spec extensions are not scheduled on older nodes, which would ignore them."""
+
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec.structs import fields
+
+from common.model import ContainerSpec, Node, NodeDescription, NodeStatus, PortConfig, ServiceSpec, Task, TaskSpec
+from common.model.feature_gates import CONTAINER_EXTENSIONS, EXTENSION_FIELDS, SUPPORTED_FEATURES, required_features
+from common.model.service import NetworkAttachmentConfig
+from manager.scheduling.scheduler.filters import FilterPipeline, task_filters
+from manager.scheduling.scheduler.usage import NodeLoad
+
+DOCKER_FIELDS = """
+ServiceSpec Name Labels TaskTemplate Mode UpdateConfig RollbackConfig Networks EndpointSpec | TaskSpec PluginSpec ContainerSpec
+NetworkAttachmentSpec Resources RestartPolicy Placement ForceUpdate Runtime Networks LogDriver | ContainerSpec Image Labels Command Args
+Hostname Env Dir User Groups Privileges TTY OpenStdin ReadOnly Mounts StopSignal StopGracePeriod Healthcheck Hosts DNSConfig Secrets
+OomScoreAdj Configs Isolation Init Sysctls CapabilityAdd CapabilityDrop Ulimits | Privileges CredentialSpec SELinuxContext Seccomp
+AppArmor NoNewPrivileges | CredentialSpec Config File Registry | SELinuxContext Disable User Role Type Level | SeccompOptions Mode Profile
+| AppArmorOptions Mode | Mount Type Source Target ReadOnly Consistency BindOptions VolumeOptions TmpfsOptions ImageOptions ClusterOptions
+| BindOptions Propagation NonRecursive CreateMountpoint ReadOnlyNonRecursive ReadOnlyForceRecursive | VolumeOptions NoCopy Labels
+DriverConfig Subpath | Driver Name Options | TmpfsOptions SizeBytes Mode Options | ImageOptions Subpath | HealthConfig Test Interval
+Timeout Retries StartPeriod StartInterval | DNSConfig Nameservers Search Options | SecretReference File SecretID SecretName | FileTarget
+Name UID GID Mode | ConfigReference File Runtime ConfigID ConfigName | Ulimit Name Soft Hard | NetworkAttachmentSpec ContainerID |
+ResourceRequirements Limits Reservations SwapBytes MemorySwappiness | Limit NanoCPUs MemoryBytes Pids | Reservation NanoCPUs MemoryBytes
+GenericResources | GenericResource NamedResourceSpec DiscreteResourceSpec | NamedGenericResource Kind Value | DiscreteGenericResource Kind
+Value | TaskRestartPolicy Condition Delay MaxAttempts Window | Placement Constraints Preferences MaxReplicas Platforms |
+PlacementPreference Spread | SpreadOver SpreadDescriptor | Platform Architecture OS | NetworkAttachmentConfig Target Aliases DriverOpts |
+ServiceMode Replicated Global ReplicatedJob GlobalJob | Replicated Replicas | ReplicatedJob MaxConcurrent TotalCompletions | UpdateConfig
+Parallelism Delay FailureAction Monitor MaxFailureRatio Order | EndpointSpec Mode Ports | PortConfig Name Protocol TargetPort
+PublishedPort PublishMode
+"""  # the Engine API's fields for each type in a service spec
+
+
+def load(*, fields: list[str]) -> NodeLoad:
+    return NodeLoad(Node(id="n", description=NodeDescription(task_fields=fields), status=NodeStatus(state="ready")))
+
+
+def rejection_reason(node: NodeLoad, ports: tuple[PortConfig, ...] = (), **fields: Any) -> str:
+    """Return the reason that the node is unsuitable, or "" if it is suitable."""
+    spec = TaskSpec(container_spec=ContainerSpec(image="x", **fields))
+    verdicts = FilterPipeline(task_filters(Task(id="t", endpoint_ports=ports), spec), ())
+    return "" if verdicts.fits(node) else verdicts.reason
+
+
+def test_task_needs_a_node_that_supports_its_fields() -> None:
+    older, present = load(fields=[]), load(fields=SUPPORTED_FEATURES)
+    assert rejection_reason(older) == rejection_reason(present, privileged=True, runtime="runc") == ""
+    assert rejection_reason(older, privileged=True, runtime="runc") == (
+        "no suitable node (1 node with an older release that does not know privileged, runtime)"
+    )
+
+
+def test_port_with_host_ip_needs_a_node_that_supports_it() -> None:
+    port = PortConfig(target_port=80, published_port=8080, publish_mode="host", host_ip="127.0.0.1")
+    assert rejection_reason(load(fields=list(CONTAINER_EXTENSIONS)), (port,)).endswith("does not know port.host_ip)")
+    assert rejection_reason(load(fields=SUPPORTED_FEATURES), (port,)) == ""
+
+
+def test_custom_mac_address_is_a_required_node_feature() -> None:
+    spec = TaskSpec(networks=[NetworkAttachmentConfig(target="n", mac_address="02:00:00:00:00:01")])
+    assert required_features(spec) == {"network.mac_address"} <= {*SUPPORTED_FEATURES}
+
+
+@pytest.mark.parametrize("plain", [ContainerSpec(image="x"), PortConfig(target_port=80)])
+def test_spec_without_extensions_encodes_no_extra_fields(plain: ContainerSpec | PortConfig) -> None:
+    assert len(msgspec.json.decode(msgspec.json.encode(plain))) == 1
+    assert required_features(TaskSpec(container_spec=ContainerSpec(image="x", user="1", ulimits=[]))) == set()
+
+
+def test_every_service_field_is_dockers_or_a_declared_extension() -> None:
+    """Docker clients send back all of Docker's fields and none of Shoal's, so each field must be classified."""
+    own = {
+        kind.__name__: {field.encode_name for field in fields(kind) if field.name in EXTENSION_FIELDS[kind]}
+        for kind in EXTENSION_FIELDS
+    }
+    known = msgspec.json.schema(ServiceSpec)["$defs"]
+    for name, *dockers in map(str.split, DOCKER_FIELDS.split("|")):
+        assert known[name]["properties"].keys() - own.get(name, set()) == {*dockers}, name

@@ -1,0 +1,80 @@
+"""Tests the messages that explain why no node is suitable for a task."""
+
+import pytest
+from msgspec.structs import replace
+
+from common.model import NetworkAttachment, Node, Task, TaskSpec
+from common.model.node import EngineDescription, NodeDescription, NodeResources, NodeStatus
+from common.model.service import ContainerSpec, Placement, Reservation, ResourceRequirements
+from common.model.shared import Platform
+from manager.scheduling.scheduler.filters import FilterPipeline, task_filters
+from manager.scheduling.scheduler.usage import NodeLoad
+
+GB = 1 << 30
+
+
+def load(name: str, cpus: int, memory: int, state: str = "ready") -> NodeLoad:
+    resources = NodeResources(nano_cpus=cpus * 10**9, memory_bytes=memory * GB)
+    platform = Platform(architecture="x86_64", os="linux")
+    description = NodeDescription(resources=resources, platform=platform, engine=EngineDescription())
+    return NodeLoad(Node(id=name, description=description, status=NodeStatus(state=state)))
+
+
+@pytest.mark.parametrize(
+    ("reserved", "placement", "reason"),
+    [
+        (Reservation(memory_bytes=900 * GB), None, "memory: wants 900GiB, at most 22GiB free"),
+        (Reservation(nano_cpus=5 * 10**8, memory_bytes=30 * GB), None, "memory: wants 30GiB, at most 22GiB free"),
+        (
+            Reservation(nano_cpus=64 * 10**9, memory_bytes=64 * GB),
+            None,
+            "CPUs: wants 64, at most 16 free; memory: wants 64GiB, at most 22GiB free",
+        ),
+        (
+            Reservation(nano_cpus=8 * 10**9, memory_bytes=16 * GB),
+            None,
+            "no node has all of it free: CPUs 8, memory 16GiB",
+        ),
+        (
+            Reservation(memory_bytes=900 * GB),
+            Placement(constraints=["node.id == a", "node.role==worker"]),
+            "memory: wants 900GiB, at most 22GiB free; 1 node without node.id == a",
+        ),
+        (None, Placement(constraints=["node.id != a", "node.id != b"]), "no node has node.id != a and node.id != b"),
+        (
+            None,
+            Placement(platforms=[Platform(architecture="aarch64", os="linux")]),
+            "the image is for linux/arm64, and 2 nodes for linux/amd64",
+        ),
+    ],
+)
+def test_each_filter_explains_itself(reserved: Reservation | None, placement: Placement | None, reason: str) -> None:
+    resources = ResourceRequirements(reservations=reserved)
+    spec = TaskSpec(container_spec=ContainerSpec(image="x"), resources=resources, placement=placement)
+    nodes = [load("a", 2, 22), load("b", 16, 8)]
+    verdicts = FilterPipeline(task_filters(Task(id="t"), spec), ())
+    assert not any(map(verdicts.fits, nodes))
+    assert verdicts.reason == f"no suitable node ({reason})"
+
+
+def test_node_at_the_per_network_task_limit_is_unsuitable(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The per-network limit comes from the kernel, so it applies even if the node has capacity for more tasks."""
+    monkeypatch.setattr("manager.scheduling.scheduler.filters.MAX_NETWORK_TASKS", 2)
+    place = NetworkAttachment(network_id="n", addresses=["10.0.0.2/24"])
+    there = [Task(id=str(number), networks_attachments=(place,)) for number in range(3)]
+    node, spec = load("a", 16, 22), TaskSpec(container_spec=ContainerSpec(image="x"))
+    verdicts = FilterPipeline(task_filters(there[0], spec), ())
+    for task in there[:2]:
+        assert verdicts.fits(node)
+        node.add_task(task, Reservation())
+    assert not verdicts.fits(node)
+    assert (
+        verdicts.reason
+        == "no suitable node (1 node with 2 tasks on one of its networks, the most that a node can have)"
+    )
+    for other in (replace(place, network_id="m"), replace(place, addresses=[])):  # no address, as on the host network
+        assert FilterPipeline(task_filters(Task(id="o", networks_attachments=(other,)), spec), ()).fits(node)
+
+
+def test_reason_counts_nodes_that_are_down() -> None:
+    assert FilterPipeline((), [load("c", 1, 1, "down")] * 2).reason == "no suitable node (2 nodes are down)"

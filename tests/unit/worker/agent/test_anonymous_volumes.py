@@ -1,0 +1,158 @@
+"""Tests which anonymous volumes and container files a task inherits from its predecessor on a node."""
+
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL, VOLUMES_RENEWED_LABEL
+from common.errors import NotFound
+from common.model import ContainerSpec, Task, TaskSpec, TaskState, Version
+from common.protocol.wire import Assignments
+from worker.agent.anonymous_volumes import SlotVolumes
+from worker.agent.translate import task_labels
+from worker.engine.container.record import ContainerState
+from worker.engine.spec.mounts import InheritedStorage, anonymous_volume, inherit_volume
+from worker.volumes.base import VolumeInfo
+
+START = datetime(2026, 1, 1, tzinfo=UTC)
+
+
+class FakeVolumes:
+    def __init__(self) -> None:
+        self.there: dict[str, VolumeInfo] = {}
+
+    def list(self) -> list[VolumeInfo]:
+        return [*self.there.values()]
+
+    def get(self, name: str) -> VolumeInfo:
+        if name not in self.there:
+            raise NotFound(name)
+        return self.there[name]
+
+    async def remove(self, name: str) -> None:
+        del self.there[name]
+
+
+class FakeContainers:
+    def __init__(self) -> None:
+        self.there: list[Any] = []
+
+    def list(self) -> list[Any]:
+        return [*self.there]
+
+    async def remove(self, id: str, *, force: bool, volumes: bool) -> None:
+        self.there = [container for container in self.there if container.id != id]
+
+
+class FakeNode:
+    """A fake node whose tasks mount an anonymous volume at /data."""
+
+    def __init__(self) -> None:
+        self.containers, self.volumes = FakeContainers(), FakeVolumes()
+        self.tasks: dict[str, Task] = {}
+        self.keeping: Any = SlotVolumes(self.containers, self.volumes)  # type: ignore[arg-type]
+        self.now = START
+
+    def heritage(self, id: str, level: int = 1, **labels: str) -> InheritedStorage | None:
+        self.tasks[id] = Task(
+            id=id,
+            service_id="s",
+            slot=1,
+            name=f"shop_db.1.{id}",
+            spec=TaskSpec(container_spec=ContainerSpec(image="x", env=[f"LEVEL={level}"])),
+            spec_version=Version(index=level),
+            service_annotations={COMPOSE_MODE_LABEL: "true", **labels},
+            desired_state=TaskState.RUNNING,
+        )
+        found: InheritedStorage | None = self.keeping.heritage(self.tasks[id], Assignments(tasks=self.tasks))
+        return found
+
+    def run(self, id: str, level: int = 1, **labels: str) -> tuple[str, str]:
+        """Start a task. Return its volume name and the ID of the task whose writable layer it inherits, or ""."""
+        heritage = self.heritage(id, level, **labels)
+        assert heritage is not None
+        self.now += timedelta(seconds=1)
+        point = inherit_volume(anonymous_volume("/data"), heritage)
+        made = VolumeInfo(name=point.name, labels=point.labels, created_at=self.now.isoformat())
+        self.volumes.there.setdefault(point.name, made)
+        record = SimpleNamespace(mounts=(point,), created=self.now)
+        container = SimpleNamespace(
+            id=id,
+            record=record,
+            labels=task_labels(self.tasks[id]),
+            running=True,
+            goes_on=True,
+            state=ContainerState(status="running"),
+        )
+        self.containers.there.append(container)
+        return point.name, heritage.root
+
+    def end(self, id: str) -> None:
+        self.now += timedelta(seconds=1)
+        self.tasks[id] = replace(self.tasks[id], desired_state=TaskState.SHUTDOWN)
+        container = self.find(id)
+        container.running = container.is_alive = False
+        container.state = ContainerState(status="exited", finished_at=self.now)
+
+    async def remove(self, id: str) -> None:
+        await self.keeping.remove(self.find(id))
+        del self.tasks[id]
+
+    def find(self, id: str) -> Any:
+        return next(container for container in self.containers.there if container.id == id)
+
+
+@pytest.fixture
+def node() -> FakeNode:
+    return FakeNode()
+
+
+async def test_successor_inherits_volume_and_also_files_if_spec_is_unchanged(node: FakeNode) -> None:
+    volume, _ = node.run("a")
+    node.end("a")
+    assert node.run("b") == (volume, "a")
+    node.end("b")
+    assert node.run("c", level=2) == (volume, ""), "another container: its own files begin anew"
+    for id in ("a", "b"):
+        await node.remove(id)
+    node.end("c")
+    await node.remove("c")
+    assert node.run("d", level=3) == (volume, ""), "also where no container is left"
+
+
+async def test_concurrent_tasks_in_a_slot_share_no_volume_or_files(node: FakeNode) -> None:
+    first, _ = node.run("a")
+    second, files = node.run("b")
+    assert (second != first, files) == (True, "")
+    node.end("b")
+    await node.remove("b")
+    assert [*node.volumes.there] == [first], "it never took the place of the first"
+    third, _ = node.run("c", level=2)
+    node.end("a")
+    node.end("c")
+    assert node.run("d", level=2) == (third, "c")
+    await node.remove("a")
+    assert [*node.volumes.there] == [third]
+
+
+def test_renewal_label_replaces_anonymous_volumes_once(node: FakeNode) -> None:
+    first, _ = node.run("a")
+    node.end("a")
+    second, _ = node.run("b", level=2, **{VOLUMES_RENEWED_LABEL: "2"})
+    node.end("b")
+    assert second != first
+    assert node.run("c", level=3, **{VOLUMES_RENEWED_LABEL: "2"}) == (second, "")
+
+
+def test_tasks_of_plain_swarm_services_inherit_nothing(node: FakeNode) -> None:
+    node.run("a")
+    task = replace(node.tasks["a"], service_annotations={})
+    assert node.keeping.heritage(task, Assignments()) is None
+
+
+def test_scheduled_job_run_inherits_nothing(node: FakeNode) -> None:
+    task = Task(id="t1", service_id="backup", slot=1, service_annotations={COMPOSE_MODE_LABEL: ""}, fresh=True)
+    assert node.keeping.heritage(task, Assignments()) is None

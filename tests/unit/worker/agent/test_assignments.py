@@ -1,0 +1,81 @@
+"""Tests the worker's assignment set: sequencing, persistence without secrets, and the digest shared with managers."""
+
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from common.model import Secret, SecretSpec, TaskState, TaskStatus
+from common.protocol.wire import Assignments, Complete, Incremental, ServiceCredentials, assignments_digest
+from tests.harness.tasks import make_assignments, network, task
+from worker.agent.assignments import AssignmentSet, SequenceGap
+
+SECRET = Secret(id="s", spec=SecretSpec(name="password", data=b"hunter2"))
+
+
+@pytest.fixture
+def kept(tmp_path: Path) -> AssignmentSet:
+    return AssignmentSet(tmp_path / "session" / "assignments")
+
+
+def test_incremental_message_updates_and_removes_assignments(kept: AssignmentSet) -> None:
+    kept.apply(Complete(sequence=5, assignments=make_assignments(task("a"), task("b"), networks={"n": network("n")})))
+    changed = make_assignments(task("b", desired=TaskState.SHUTDOWN), task("c"))
+    kept.apply(Incremental(sequence=6, changed=changed, removed={"tasks": ["a", "unknown"], "networks": ["n"]}))
+    assert list(kept.current.tasks) == ["b", "c"]
+    assert kept.current.tasks["b"].desired_state is TaskState.SHUTDOWN
+    assert kept.current.networks == {}
+
+
+@pytest.mark.parametrize("sequence", [5, 7])
+def test_sequence_gap_raises(kept: AssignmentSet, sequence: int) -> None:
+    kept.apply(Complete(sequence=5, assignments=Assignments()))
+    with pytest.raises(SequenceGap):
+        kept.apply(Incremental(sequence=sequence))
+
+
+def test_new_session_accepts_any_sequence_number(kept: AssignmentSet) -> None:
+    assert kept.apply(Complete(sequence=5, assignments=make_assignments(task()))) is True
+    assert kept.apply(Incremental(sequence=6)) is False
+    kept.begin_session()
+    assert kept.apply(Incremental(sequence=1)) is True
+    assert list(kept.current.tasks) == ["t1"]
+
+
+def test_secrets_never_reach_the_disk(kept: AssignmentSet, tmp_path: Path) -> None:
+    account = ServiceCredentials(id="web", header="hunter2")
+    given = msgspec.structs.replace(make_assignments(task(), secrets={"s": SECRET}), accounts={"web": account})
+    kept.apply(Complete(sequence=1, assignments=given))
+    kept.prepare_save()()
+    files = [path for path in tmp_path.rglob("*") if path.is_file()]
+    assert len(files) == 1
+    assert b"hunter2" not in files[0].read_bytes()
+
+
+def test_loaded_assignments_are_unconfirmed_and_have_no_digest(kept: AssignmentSet, tmp_path: Path) -> None:
+    kept.apply(Complete(sequence=1, assignments=make_assignments(task(), secrets={"s": SECRET})))
+    kept.prepare_save()()
+    again = AssignmentSet(tmp_path / "session" / "assignments")
+    again.load()
+    assert again.current.tasks == kept.current.tasks
+    assert (again.confirmed, again.digest()) == (False, "")
+
+
+def test_a_torn_file_counts_as_empty(kept: AssignmentSet, tmp_path: Path) -> None:
+    kept.apply(Complete(sequence=1, assignments=make_assignments(task())))
+    kept.prepare_save()()
+    path = tmp_path / "session" / "assignments"
+    path.write_bytes(path.read_bytes()[:20])
+    kept.load()
+    assert kept.current == Assignments()
+
+
+def test_digest_ignores_task_status_and_order() -> None:
+    reported = msgspec.structs.replace(task(), status=TaskStatus(state=TaskState.RUNNING))
+    assert assignments_digest(make_assignments(task())) == assignments_digest(make_assignments(reported))
+    assert assignments_digest(make_assignments(task("a"), task("b"))) == assignments_digest(
+        make_assignments(task("b"), task("a"))
+    )
+    assert assignments_digest(make_assignments(task())) != assignments_digest(
+        make_assignments(task(desired=TaskState.SHUTDOWN))
+    )

@@ -1,0 +1,113 @@
+"""Tests the executor: result events, retries of stop and remove, and the limit on concurrent starts."""
+
+import asyncio
+import os
+from functools import partial
+
+import pytest
+from structlog.contextvars import get_contextvars
+
+from common.errors import NotFound, Unavailable
+from common.protocol.wire import Assignments
+from tests.harness.tasks import FakeHost, task
+from tests.harness.wait import eventually
+from worker.agent import executor
+from worker.agent.actions import ActionKind, ActionResult, TaskAction
+from worker.agent.base import ContainerPhase, ObservedContainer
+from worker.agent.executor import STARTS_PER_CPU, Executor
+from worker.agent.metrics import SessionMetrics
+
+
+async def execute_actions(host: FakeHost, *actions: TaskAction) -> list[ActionResult]:
+    done: list[ActionResult] = []
+    async with asyncio.TaskGroup() as group:
+        works = Executor(host, group, Assignments, done.append, drain_immediately)
+        for action in actions:
+            works.submit(action)
+    return done
+
+
+async def drain_immediately() -> None:
+    """Finish draining immediately."""
+
+
+def prepare(id: str) -> TaskAction:
+    return TaskAction(ActionKind.PREPARE, id, task(id))
+
+
+async def test_results_come_back_as_events() -> None:
+    host = FakeHost()
+    [prepared] = await execute_actions(host, prepare("t1"))
+    assert prepared.seen is not None
+    assert (prepared.seen.phase, prepared.error) == (ContainerPhase.CREATED, "")
+    [started] = await execute_actions(host, TaskAction(ActionKind.START, "t1"))
+    assert started.seen == host.containers["t1"]
+    [removed] = await execute_actions(host, TaskAction(ActionKind.REMOVE, "t1"))
+    assert (removed.seen, removed.error, host.containers) == (None, "", {})
+
+
+async def test_failed_prepare_reports_its_error_and_is_not_retried() -> None:
+    host = FakeHost()
+    host.broken["t1"] = NotFound("No such image: x")
+    [done] = await execute_actions(host, prepare("t1"))
+    assert done.error == "No such image: x"
+    assert host.calls == [("prepare", "t1")]
+
+
+@pytest.mark.parametrize("kind", [ActionKind.STOP, ActionKind.REMOVE])
+async def test_stopping_and_removing_are_tried_until_they_succeed(
+    kind: ActionKind, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(executor, "RETRY_BACKOFF", (0.001, 0.001))
+    host = FakeHost()
+    await execute_actions(host, prepare("t1"))
+    host.broken["t1"] = Unavailable("device or resource busy")
+    [done] = await execute_actions(host, TaskAction(kind, "t1"))
+    assert done.error == ""
+    assert host.calls.count((kind.value, "t1")) == 2
+
+
+async def test_concurrent_starts_are_limited() -> None:
+    host = FakeHost()
+    done = await execute_actions(host, *(prepare(f"t{number}") for number in range(100)))
+    assert len(done) == 100
+    assert host.most_busy == STARTS_PER_CPU * (os.cpu_count() or 1)
+
+
+async def test_task_is_stopped_only_after_draining() -> None:
+    host, done, drained = FakeHost(), list[ActionResult](), asyncio.Event()
+    await execute_actions(host, prepare("t1"), prepare("t2"))
+    async with asyncio.TaskGroup() as group:
+        works = Executor(host, group, Assignments, done.append, partial(_wait, drained))
+        works.submit(TaskAction(ActionKind.STOP, "t1"))
+        works.submit(TaskAction(ActionKind.START, "t2"))
+        await eventually(lambda: ("start", "t2") in host.calls)
+        assert ("stop", "t1") not in host.calls
+        drained.set()
+    assert ("stop", "t1") in host.calls
+
+
+async def _wait(event: asyncio.Event) -> None:
+    await event.wait()
+
+
+async def test_actions_bind_task_and_service_to_the_log_context() -> None:
+    class Told(FakeHost):
+        async def start(self, task_id: str) -> ObservedContainer:
+            seen.append(get_contextvars())
+            return await super().start(task_id)
+
+    seen: list[dict[str, object]] = []
+    host, done = Told(), []
+    measures = SessionMetrics()
+    assigned = Assignments(tasks={"t1": task("t1")})
+    async with asyncio.TaskGroup() as group:
+        works = Executor(host, group, lambda: assigned, done.append, drain_immediately, measures)
+        works.submit(TaskAction(ActionKind.START, "t1"))
+        works.submit(prepare("t2"))
+    assert [{key: one[key] for key in ("task", "service")} for one in seen] == [
+        {"task": "t1", "service": task("t1").service_id}
+    ]
+    assert "task" not in get_contextvars()
+    assert sum(measures.actions.values()) == 2
+    assert measures.spent[ActionKind.PREPARE].count == 1

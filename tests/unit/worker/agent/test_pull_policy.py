@@ -1,0 +1,52 @@
+"""Tests when a task's image is pulled."""
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+from msgspec.structs import replace
+
+from common.errors import NotFound
+from common.text.image_reference import Reference
+from tests.harness.tasks import make_assignments, task
+from worker.agent.images import ensure_task_images
+from worker.host.node import Engine
+
+DIGEST = f"app@sha256:{'0' * 64}"
+
+
+def pulled_images(image: str, policy: str, *here: str, confined: bool = False) -> list[str]:
+    """Return the images that are pulled for a task on a node that already has the images in `here`."""
+    pulled: list[str] = []
+
+    def find(name: str) -> None:
+        if name not in here:
+            raise NotFound(f"No such image: {name}")
+
+    async def ensure(reference: Reference, *_: Any) -> None:
+        pulled.append(reference.familiar)
+
+    engine = SimpleNamespace(images=SimpleNamespace(find=find), distribution=SimpleNamespace(ensure=ensure))
+    mine = replace(task(image=image, pull_policy=policy), confined=confined)
+    asyncio.run(ensure_task_images(cast("Engine", engine), mine, make_assignments(mine)))
+    return pulled
+
+
+def test_local_image_is_used_unless_the_policy_is_always() -> None:
+    assert pulled_images("app:1", "") == pulled_images("app:1", "missing") == ["app:1"]
+    assert pulled_images("app:1", "", "app:1") == pulled_images("app:1", "never", "app:1") == []
+    assert pulled_images("app:1", "always", "app:1") == ["app:1"]
+    assert pulled_images(DIGEST, "always", DIGEST) == [], "a digest is always the same image"
+
+
+def test_policy_never_fails_if_the_image_is_missing() -> None:
+    with pytest.raises(NotFound, match="No such image: app:1, and its pull policy is never"):
+        pulled_images("app:1", "never")
+
+
+def test_confined_task_cannot_reference_an_image_by_id() -> None:
+    id = "0123456789ab"
+    assert pulled_images(id, "", id) == []
+    assert pulled_images(id, "", id, confined=True) == [f"{id}:latest"]
+    assert pulled_images("app:1", "", "docker.io/library/app:1", confined=True) == []

@@ -1,0 +1,107 @@
+"""Tests scraping autoscaling metrics from a real HTTP server on the loopback interface."""
+
+import asyncio
+import socket
+from collections.abc import AsyncIterator
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from aiohttp import web
+
+from common.protocol.wire import MetricRequest
+from worker.agent import scrape
+from worker.engine.container.container import TASK_LABEL
+
+
+async def hanging_handler(_: web.Request) -> web.Response:
+    await asyncio.sleep(3600)
+    return web.Response()
+
+
+def text_handler(text: str, status: int = 200) -> Any:
+    async def handle_request(_: web.Request) -> web.Response:
+        return web.Response(text=text, status=status, headers={"Location": "/length"})
+
+    return handle_request
+
+
+HANDLERS = {
+    "/length": text_handler(" 12.5\n"),
+    "/metrics": text_handler('jobs{a="b"} 3\njobs 4\n'),
+    "/words": text_handler("a few"),
+    "/less": text_handler("-1"),
+    "/nan": text_handler("nan"),
+    "/broken": text_handler("12", 500),
+    "/moved": text_handler("12", 302),
+    "/endless": text_handler("1" * 2000),
+    "/late": hanging_handler,
+}
+
+
+class FakeNetworks:
+    """Fake networking for one container, in which the name "queue" resolves to this process."""
+
+    def address(self, name: str, networks: list[str]) -> str:
+        return "127.0.0.1" if (name, networks) == ("queue", ["work"]) else ""
+
+    async def open_socket(self, _: str, __: str) -> socket.socket:
+        return socket.socket()
+
+
+@pytest.fixture
+async def port() -> AsyncIterator[int]:
+    app = web.Application()
+    app.add_routes([web.get(path, handler) for path, handler in HANDLERS.items()])
+    runner = web.AppRunner(app, handler_cancellation=True)
+    await runner.setup()
+    site = web.TCPSite(runner, "127.0.0.1", 0)
+    await site.start()
+    yield runner.addresses[0][1]
+    await runner.cleanup()
+
+
+def fake_engine(*, running: bool = True) -> Any:
+    container = SimpleNamespace(id="c", running=running, labels={TASK_LABEL: "t"})
+    return SimpleNamespace(networks=FakeNetworks(), containers=SimpleNamespace(list=lambda: [container]))
+
+
+@pytest.mark.parametrize(
+    ("path", "metric", "found"),
+    [
+        ("/length", "", 12.5),
+        ("/metrics", "jobs", 7.0),
+        ("/metrics", 'jobs{a="b"}', 3.0),
+        ("/metrics", "tasks", "it has no metric tasks"),
+        ("/words", "", "'a few' is no number"),
+        ("/less", "", "-1 is no number of anything"),
+        ("/nan", "", "nan is no number of anything"),
+        ("/broken", "", "it answers with status 500"),
+        ("/moved", "", "it answers with status 302"),
+        ("/endless", "", "its answer has more than 1000 bytes"),
+        ("/late", "", "no answer within 0.2 seconds"),
+    ],
+)
+async def test_scrape_returns_a_number_or_an_error_message(
+    port: int, path: str, metric: str, found: float | str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(scrape, "MAX_RESPONSE_SIZE", 1000)
+    if path == "/late":
+        monkeypatch.setattr(scrape, "SCRAPE_TIMEOUT", 0.2)
+    request = MetricRequest(task="t", url=f"http://queue:{port}{path}", metric=metric, networks=["work"])
+    assert await scrape.scrape_metric(fake_engine(), request) == found
+
+
+async def test_scrape_reports_why_the_target_is_unreachable(port: int) -> None:
+    url = f"http://queue:{port}/length"
+    elsewhere = MetricRequest(task="t", url=url, networks=["other"])
+    assert (
+        await scrape.scrape_metric(fake_engine(), elsewhere)
+        == "queue is no name of a running task on the service's networks"
+    )
+    request = MetricRequest(task="t", url=url, networks=["work"])
+    assert await scrape.scrape_metric(fake_engine(running=False), request) == "no task runs that could ask"
+    with socket.socket() as taken:
+        taken.bind(("127.0.0.1", 0))
+        url = f"http://localhost:{taken.getsockname()[1]}/"
+        assert await scrape.scrape_metric(fake_engine(), MetricRequest(task="t", url=url)) == "Connection refused"

@@ -1,0 +1,220 @@
+"""Tests how a node's tasks are gated by the placement of their volumes."""
+
+import asyncio
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from types import SimpleNamespace
+from typing import Any, cast
+from unittest.mock import Mock
+
+import pytest
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.errors import Unavailable
+from common.model import ContainerSpec, Task, TaskSpec, TaskState, VolumeHome, VolumeHomeSpec, VolumeState
+from common.model.shared import Mount, VolumeOptions
+from common.protocol.wire import Assignments, Message, VolumeStates
+from tests.harness.serving import background_tasks
+from tests.harness.wait import eventually
+from worker.agent import task_volumes
+from worker.agent.naming import TASK_NAME_LABEL
+from worker.agent.task_volumes import TaskVolumes
+from worker.engine.container.container import TASK_LABEL, Container
+from worker.engine.container.record import ContainerState
+
+
+class FakeReplicator:
+    """A fake of the replication service in worker/storage/replication."""
+
+    def __init__(self) -> None:
+        self.changed = asyncio.Event()
+        self.told: dict[str, VolumeState] = {}
+        self.asked: list[Sequence[str]] = []
+        self.sent: list[tuple[str, str]] = []
+        self.refuses = 0
+
+    def want(self, homes: object, tasks: object) -> None:
+        pass
+
+    def states(self) -> dict[str, VolumeState]:
+        return self.told
+
+    async def ready(self, names: Sequence[str]) -> None:
+        self.asked.append(names)
+
+    async def last_copy(self, name: str, node_id: str) -> None:
+        if self.refuses:
+            self.refuses -= 1
+            raise Unavailable("no space left on node b")
+        self.sent.append((name, node_id))
+
+
+class VolumeHarness:
+    def __init__(self) -> None:
+        self.copies = FakeReplicator()
+        self.containers: list[Any] = []
+        here = SimpleNamespace(name="data", mountpoint="/volumes/data/_data")
+        volumes = SimpleNamespace(list=lambda: [here], get=lambda name: here)
+        engine: Any = SimpleNamespace(volumes=volumes, containers=SimpleNamespace(list=lambda: self.containers))
+        self.saved: dict[str, VolumeState] = {}
+        self.made = TaskVolumes(engine, cast(Any, self.copies), lambda: "a", lambda: self.saved)
+
+    def run_with_it(self, name: str) -> Any:
+        point = SimpleNamespace(rw=True, type="volume", name="data")
+        container = SimpleNamespace(name=name, labels={}, goes_on=True, record=SimpleNamespace(mounts=[point]))
+        self.containers.append(container)
+        return container
+
+
+@pytest.fixture
+async def world() -> VolumeHarness:
+    return VolumeHarness()
+
+
+def make_placement(node_id: str = "a", **more: Any) -> VolumeHome:
+    return VolumeHome(id="home", spec=VolumeHomeSpec(name="data"), node_id=node_id, **more)
+
+
+def task(source: str = "data", labels: dict[str, str] | None = None, **more: Any) -> Task:
+    mount = Mount(type="volume", source=source, target="/data", volume_options=VolumeOptions(labels=labels or {}))
+    spec = TaskSpec(container_spec=ContainerSpec(image="db", mounts=[mount]))
+    made = Task(
+        id="t",
+        service_id="s",
+        slot=3,
+        desired_state=TaskState.RUNNING,
+        spec=spec,
+        service_annotations={COMPOSE_MODE_LABEL: ""},
+    )
+    return replace(made, **more)
+
+
+@pytest.mark.parametrize(
+    ("one", "ends"),
+    [
+        (task(), True),
+        (task(service_annotations={}), False),
+        (task(labels={"shoal.copies": "1"}, service_annotations={}), True),
+        (task("other"), False),
+        (task(slot=0), False),
+    ],
+)
+async def test_task_is_shut_down_when_its_volumes_primary_is_another_node(
+    world: VolumeHarness, one: Task, ends: bool
+) -> None:
+    assigned = Assignments(tasks={"t": one}, homes={"home": make_placement("b")})
+    assert world.made.set_desired(assigned).tasks["t"].desired_state is (
+        TaskState.SHUTDOWN if ends else TaskState.RUNNING
+    )
+    here = Assignments(tasks={"t": one}, homes={"home": make_placement("a")})
+    assert world.made.set_desired(here) is here
+
+
+async def test_per_slot_volume_name_is_expanded_to_find_its_placement(world: VolumeHarness) -> None:
+    spec = VolumeHomeSpec(name="data-3")
+    other = VolumeHome(id="home", spec=spec, node_id="b")
+    assigned = Assignments(tasks={"t": task("data-{{.Task.Slot}}")}, homes={"home": other})
+    assert world.made.set_desired(assigned).tasks["t"].desired_state is TaskState.SHUTDOWN
+
+
+async def test_task_waits_only_for_volumes_with_a_placement(world: VolumeHarness) -> None:
+    world.made.set_desired(Assignments(homes={"home": make_placement()}))
+    world.copies.told["data"] = VolumeState(number=1)
+    await world.made.ensure_ready(task(service_annotations={}), ["data", "free"])
+    assert [names for names in world.copies.asked if names] == [["data"]]
+
+
+async def test_lost_volume_is_not_recreated_while_replicas_exist(world: VolumeHarness) -> None:
+    world.made.set_desired(Assignments(homes={"home": make_placement(states={"b": VolumeState(number=1)})}))
+    world.copies.told["data"] = VolumeState()
+    with pytest.raises(Unavailable, match="volume data is not here any more: a copy takes its place soon"):
+        await world.made.ensure_ready(task(), ["data"])
+
+
+def container_of(task_id: str, status: str) -> Container:
+    labels = {TASK_LABEL: task_id, TASK_NAME_LABEL: f"db.3.{task_id}"}
+    point = SimpleNamespace(rw=True, type="volume", name="data")
+    record: Any = SimpleNamespace(id=task_id, config=SimpleNamespace(labels=labels), mounts=[point])
+    return Container(record, replace(ContainerState(), status=status), Mock())
+
+
+@pytest.mark.parametrize("first", ["old", "new"])
+async def test_task_waits_for_its_predecessor_until_either_stops(world: VolumeHarness, first: str) -> None:
+    old, new = world.containers[:] = container_of("old", "running"), container_of("new", "created")
+    assigned = Assignments(tasks={"new": task(id="new")}, homes={"home": make_placement()})
+    world.made.set_desired(assigned)
+    waiting = asyncio.create_task(world.made.wait_for_predecessor(new))
+    with old.user_restart():
+        for status in ("exited", "running"):
+            old.set_state(status=status)
+            world.made.set_desired(assigned)
+            for _ in range(10):
+                await asyncio.sleep(0)
+    assert not waiting.done(), "neither a restart nor other news end the wait"
+    if first == "old":
+        old.set_state(status="exited")
+        await asyncio.wait_for(waiting, 60)
+    else:
+        world.made.set_desired(replace(assigned, tasks={}))
+        with pytest.raises(Unavailable, match="it was ended while it waited"):
+            await asyncio.wait_for(waiting, 60)
+
+
+async def test_volume_states_are_sent_in_full_and_then_incrementally(world: VolumeHarness) -> None:
+    sent: list[Message] = []
+
+    async def send(message: Message) -> None:
+        sent.append(message)
+
+    one, two = VolumeState(number=1), VolumeState(number=2)
+    world.copies.told = {"data": one, "other": one}
+    async with background_tasks(world.made.serve(send)):
+        await eventually(lambda: len(sent) == 1)
+        world.copies.told = {"data": two}
+        world.copies.changed.set()
+        await eventually(lambda: len(sent) == 2)
+    assert sent == [
+        VolumeStates(states={"data": one, "other": one}),
+        VolumeStates(states={"data": two, "other": VolumeState()}),
+    ]
+
+
+async def test_volume_states_include_backup_status(world: VolumeHarness) -> None:
+    sent: list[Message] = []
+
+    async def send(message: Message) -> None:
+        sent.append(message)
+
+    at = datetime(2026, 5, 1, tzinfo=UTC)
+    world.copies.told = {"data": VolumeState(number=1)}
+    world.saved = {"data": VolumeState(backed_up=at, trouble="backup: the line is cut")}
+    async with background_tasks(world.made.serve(send)):
+        await eventually(lambda: bool(sent))
+    assert sent == [
+        VolumeStates(states={"data": VolumeState(number=1, backed_up=at, trouble="backup: the line is cut")})
+    ]
+
+
+async def test_volume_is_handed_over_once_no_container_uses_it(
+    world: VolumeHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(task_volumes, "HANDOVER_POLL_INTERVAL", 0.001)
+    monkeypatch.setattr(task_volumes, "HANDOVER_RETRY_DELAY", 0.001)
+    sent: list[VolumeStates] = []
+
+    async def send(message: Message) -> None:
+        assert isinstance(message, VolumeStates)
+        sent.append(message)
+
+    world.copies.told["data"] = VolumeState(number=1)
+    world.copies.refuses = 1
+    container = world.run_with_it("web")
+    async with background_tasks(world.made.run()), background_tasks(world.made.serve(send)):
+        world.made.set_desired(Assignments(homes={"home": make_placement(moving="b", closed=True, closing=4)}))
+        await eventually(lambda: bool(sent) and "container web uses the volume" in sent[-1].states["data"].trouble)
+        assert world.copies.sent == []
+        container.is_alive = False
+        await eventually(lambda: sent[-1].states["data"].handed == 4)
+        assert world.copies.sent == [("data", "b")]
+        assert sent[-1].states["data"].trouble == ""

@@ -1,0 +1,108 @@
+"""Tests how a node carries out cluster-wide volume removal requests."""
+
+import asyncio
+from datetime import UTC, datetime
+from typing import Any
+
+import pytest
+
+from common.compose.names import anonymous_volume_pattern
+from common.errors import Conflict, NotFound
+from common.model import Volume, VolumeSpec
+from tests.harness.wait import eventually
+from worker.agent import volume_removal
+from worker.agent.volume_removal import VolumeRemover
+from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
+
+STACK_LABELS = {"com.docker.stack.namespace": "shop"}
+
+
+class FakeVolumes:
+    """An in-memory volume store. Volumes named in `used` cannot be removed."""
+
+    def __init__(self, *volumes: VolumeInfo) -> None:
+        self.volumes = {volume.name: volume for volume in volumes}
+        self.used: set[str] = set()
+
+    def list(self) -> list[VolumeInfo]:
+        return [*self.volumes.values()]
+
+    def get(self, name: str) -> VolumeInfo:
+        if name not in self.volumes:
+            raise NotFound(f"no such volume: {name}")
+        return self.volumes[name]
+
+    async def remove(self, name: str) -> None:
+        if name in self.used:
+            raise Conflict("volume is in use")
+        del self.volumes[name]
+
+
+def volume(name: str, labels: dict[str, str] | None = None, created: str = "2026-01-01T00:00:00Z") -> VolumeInfo:
+    return VolumeInfo(name=name, labels=labels or STACK_LABELS, created_at=created)
+
+
+def test_node_reports_its_volumes_and_their_stacks() -> None:
+    kept: Any = FakeVolumes(
+        volume("shop_a"), volume("shop_b"), volume("x", {"com.docker.stack.namespace": "blog"}), volume("y", {"a": "b"})
+    )
+    made, listed = VolumeRemover(kept), kept.list()
+    kept.list = lambda: listed
+    for _ in range(2):
+        assert made.stack_names() == ["blog", "shop"]
+        assert made.volume_names() == ["shop_a", "shop_b", "x", "y"]
+        listed.clear()  # the result is cached by list identity
+
+
+def test_oversized_volume_list_is_not_reported() -> None:
+    kept: Any = FakeVolumes(*(volume(f"{number:0250}") for number in range(900)))
+    assert VolumeRemover(kept).volume_names() is None
+    assert VolumeRemover(kept).option_digests() is None
+
+
+async def test_one_request_removes_all_older_anonymous_volumes_of_a_stack() -> None:
+    unnamed, later = STACK_LABELS | {ANONYMOUS_LABEL: ""}, "2026-01-02T00:00:01Z"
+    kept: Any = FakeVolumes(
+        volume("a1", unnamed), volume("b2", unnamed), volume("c3", unnamed, later), volume("shop_data")
+    )
+    made = VolumeRemover(kept)
+    running = asyncio.create_task(made.run())
+    spec = VolumeSpec(name=anonymous_volume_pattern("shop"), labels=STACK_LABELS)
+    made.set_desired({"all": Volume(id="all", created_at=datetime(2026, 1, 2, tzinfo=UTC), spec=spec)})
+    await eventually(lambda: made.completed_ids == ("all",))
+    assert set(kept.volumes) == {"c3", "shop_data"}
+    running.cancel()
+
+
+async def test_request_without_a_stack_matches_by_name_alone() -> None:
+    kept: Any = FakeVolumes(volume("shop_data"), volume("shop_other"))
+    made = VolumeRemover(kept)
+    running = asyncio.create_task(made.run())
+    made.set_desired(
+        {"one": Volume(id="one", created_at=datetime(2026, 1, 2, tzinfo=UTC), spec=VolumeSpec(name="shop_data"))}
+    )
+    await eventually(lambda: made.completed_ids == ("one",))
+    assert set(kept.volumes) == {"shop_other"}
+    running.cancel()
+
+
+async def test_volume_removal_is_retried_until_the_volume_is_unused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(volume_removal, "RETRY_DELAY", 0.01)
+    later = "2026-01-02T00:00:01Z"
+    kept: Any = FakeVolumes(volume("free"), volume("used"), volume("other", {"a": "b"}), volume("new", created=later))
+    kept.used.add("used")
+    at = datetime(2026, 1, 2, tzinfo=UTC)
+    wishes = {
+        name: Volume(id=name, created_at=at, spec=VolumeSpec(name=name, labels=STACK_LABELS))
+        for name in ("free", "used", "other", "new", "never")
+    }
+    made = VolumeRemover(kept)
+    running = asyncio.create_task(made.run())
+    made.set_desired(wishes)
+    await eventually(lambda: set(made.completed_ids) == {"free", "other", "new", "never"})
+    assert set(kept.volumes) == {"used", "other", "new"}, "another stack's stays, and one that was made since"
+    kept.used.clear()
+    await eventually(lambda: "used" in made.completed_ids)
+    made.set_desired({})
+    await eventually(lambda: made.completed_ids == ())
+    running.cancel()

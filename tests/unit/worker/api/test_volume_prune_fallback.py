@@ -1,0 +1,37 @@
+"""Tests pruning on a node whose managers run the previous release, which cannot report volume references."""
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import cast
+
+import pytest
+from aiohttp.test_utils import make_mocked_request
+
+from common.compose.names import STACK_LABEL
+from common.errors import Forbidden, NotFound, ShoalError
+from common.settings import Settings
+from worker.api.volumes import routes
+from worker.host.events import EventBus
+from worker.host.node import Engine
+from worker.membership.manager_api import ManagerApi
+from worker.volumes.local import LocalVolumes
+
+
+@pytest.mark.parametrize("error", [NotFound, Forbidden])
+async def test_prune_keeps_volumes_that_were_created_for_services(tmp_path: Path, error: type[ShoalError]) -> None:
+    async def reject(*_: object) -> bytes:
+        raise error("unknown endpoint")
+
+    events = EventBus()
+    volumes = LocalVolumes(Settings(root=tmp_path, state=tmp_path), events)
+    await volumes.start_up()
+    await volumes.create("unused")
+    await volumes.create("shop_data", labels={STACK_LABEL: "shop"})
+    await volumes.create("primary")
+    volumes.record_epoch("primary", 1)
+    engine = cast(Engine, SimpleNamespace(volumes=volumes, events=events))
+    manager = cast(ManagerApi, SimpleNamespace(ask_any=reject))
+
+    prune = next(route.handler for route in routes(engine, manager) if route.path == "/volumes/prune")
+    await prune(make_mocked_request("POST", '/volumes/prune?filters={"all":["true"]}'))
+    assert set(volumes.names()) == {"shop_data", "primary"}

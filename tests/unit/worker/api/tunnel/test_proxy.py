@@ -1,0 +1,124 @@
+"""Tests the errors for container requests that cannot be forwarded to the container's node."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+from typing import Any, cast
+
+import msgspec
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestClient, TestServer
+
+from common.api import http
+from common.errors import NotFound
+from common.identity.tls import Tls
+from common.net.tunnel_api import LOCATE_PATH, ContainerLocation
+from tests.harness.identities import RootIssuer
+from tests.harness.ports import free_port
+from worker.api.tunnel.pool import TunnelPool
+from worker.api.tunnel.proxy import TunnelProxy
+from worker.api.tunnel.stream import TunnelStream
+from worker.membership.membership import Membership
+
+ID, TASK = "c" * 64, "t" * 25
+CONTAINER_LOCATION = ContainerLocation(
+    task_id=TASK, task_name=f"web.1.{TASK}", container_id=ID, node_id="n2", host="two"
+)
+NAMES = ("web.1", TASK, ID)
+LOCATION_HINT = f"this task's container is web.1.{TASK} on node two"
+
+
+class CannedStream:
+    """A fake stream that returns a canned response to any request."""
+
+    def __init__(self, answer: bytes) -> None:
+        self.pieces = [answer, b""]
+
+    async def send(self, data: bytes) -> None: ...
+
+    async def read(self) -> bytes:
+        return self.pieces.pop(0)
+
+
+@asynccontextmanager
+async def proxy_client(place: ContainerLocation, told: bytes = b"") -> AsyncIterator[TestClient[Any, Any]]:
+    async def locate_container(path: str, default: Any, **_: str) -> Any:
+        return msgspec.to_builtins(place) if path.removeprefix(f"{LOCATE_PATH}/") in NAMES else default
+
+    async def missing(request: web.Request) -> web.Response:
+        ref = request.match_info["id"]
+        raise NotFound(f"No such container: {ref}", ("container", ref))
+
+    @asynccontextmanager
+    async def open_local_stream() -> AsyncIterator[TunnelStream]:
+        assert told, "it is on another node"
+        yield cast(TunnelStream, CannedStream(told))
+
+    member = SimpleNamespace(node_id="n1", tls=Tls(RootIssuer().identity("n1", "manager")))
+    app = http.create_application()
+    app.middlewares.append(
+        TunnelProxy(
+            locate_container, cast(Membership, member), TunnelPool(cast(Membership, member), open_local_stream)
+        ).middleware
+    )
+    for path in ("json", "logs", "rename", "stop"):
+        app.router.add_route("*", f"/containers/{{id}}/{path}", missing)
+    async with TestClient(TestServer(app)) as client:
+        yield client
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "more"),
+    [
+        ("POST", "web.1/rename", f": {LOCATION_HINT}: ask there"),
+        (
+            "GET",
+            "web.1/logs",
+            f": {LOCATION_HINT}: ask there",
+        ),  # its node is an older release without a tunnel port
+        ("GET", f"{TASK}/json", f": {LOCATION_HINT}: use that name"),
+        ("GET", "other/logs", ""),
+    ],
+)
+async def test_error_names_the_node_when_a_request_is_not_forwarded(method: str, path: str, more: str) -> None:
+    async with proxy_client(CONTAINER_LOCATION) as client, client.request(method, f"/containers/{path}") as response:
+        assert response.status == 404
+        assert (await response.json())["message"] == f"No such container: {path.partition('/')[0]}{more}"
+
+
+async def test_error_suggests_the_full_name_for_a_local_container() -> None:
+    here = msgspec.structs.replace(CONTAINER_LOCATION, node_id="n1", host="one")
+    async with proxy_client(here) as client, client.post("/containers/web.1/rename") as response:
+        assert (await response.json())["message"].endswith(f"is web.1.{TASK} on node one: use that name")
+
+
+async def test_error_names_an_unreachable_node() -> None:
+    place = msgspec.structs.replace(CONTAINER_LOCATION, address=f"127.0.0.1:{free_port()}", grant="some")
+    async with proxy_client(place) as client, client.get("/containers/web.1/logs") as response:
+        assert response.status == 503
+        assert (
+            f"{LOCATION_HINT}: ask there, because node two cannot be reached at {place.address}"
+            in (await response.json())["message"]
+        )
+
+
+@pytest.mark.parametrize(
+    ("said", "heard"),
+    [
+        (
+            "page not found",
+            f"No such container: web.1: {LOCATION_HINT}: ask there, because node two is of an earlier release",
+        ),
+        ("No such container: web.1", "No such container: web.1"),
+    ],
+)
+async def test_error_names_a_node_that_lacks_the_endpoint(said: str, heard: str) -> None:
+    place = msgspec.structs.replace(CONTAINER_LOCATION, node_id="n1", address="127.0.0.1:1")
+    body = msgspec.json.encode({"message": said})
+    answer = b"HTTP/1.1 404 Not Found\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%b" % (
+        len(body),
+        body,
+    )
+    async with proxy_client(place, answer) as client, client.post("/containers/web.1/stop") as response:
+        assert (response.status, (await response.json())["message"]) == (404, heard)

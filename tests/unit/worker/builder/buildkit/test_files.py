@@ -1,0 +1,166 @@
+"""Tests receiving a build context from a BuildKit client, including paths that must be rejected."""
+
+import asyncio
+import os
+import time
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from common.errors import InvalidArgument
+from tests.unit.worker.builder.buildkit.fakes import FakeSession, grpc_client
+from worker.builder.buildkit.filesync import sync_directory
+from worker.builder.buildkit.session_messages import Stat
+from worker.builder.file_workers import HelperPool, WarmHelper
+
+_DIRECTORY_MODE, _SYMLINK_MODE = 1 << 31 | 0o755, 1 << 27 | 0o777
+_OLD_MTIME = 1_700_000_000_123_456_789
+
+
+class ContextMirror:
+    """Syncs client files into a directory. `fetched` and `identity` are the byte count and resulting identity of the last transfer."""
+
+    def __init__(self, folder: Path, helpers: HelperPool) -> None:
+        folder.mkdir()
+        self.files = folder / "files"
+        self._helpers = helpers
+        self.fetched, self.identity = 0, ""
+
+    async def of(self, client: FakeSession, **how: Any) -> Path:
+        counted: list[int] = []
+        async with grpc_client(client.serve) as caller:
+            fetching = sync_directory(
+                caller, "context", self.files.parent, self._helpers, advance=counted.append, **how
+            )
+            try:
+                context = await asyncio.wait_for(fetching, 60)
+            except InvalidArgument as error:
+                refused = error
+            else:
+                self.fetched, self.identity = sum(counted), context.identity
+                return context.folder
+        raise refused
+
+
+@pytest.fixture
+async def mirror(tmp_path: Path) -> AsyncIterator[ContextMirror]:
+    spare = WarmHelper()
+    async with HelperPool(spare) as helpers:
+        yield ContextMirror(tmp_path / "mirror", helpers)
+    await spare.aclose()
+
+
+async def test_directory_tree_is_transferred(mirror: ContextMirror) -> None:
+    tree = {"a": b"x" * 100_000, "d": None, "d/e": None, "d/e/f": b"", "l": "d/e", "ä b": b"umlaut"}
+    folder = await mirror.of(FakeSession({"context": tree}))
+    assert {str(path.relative_to(folder)) for path in folder.rglob("*")} == set(tree)
+    assert (folder / "a").read_bytes() == tree["a"]
+    assert os.readlink(folder / "l") == "d/e"
+    stat = (folder / "a").stat()
+    assert (stat.st_mode & 0o7777, stat.st_mtime_ns) == (0o640, 1_700_000_000_000_000_000)
+    assert mirror.fetched == 100_006
+
+
+async def test_transfer_handles_more_files_than_the_request_window(mirror: ContextMirror) -> None:
+    tree = {f"f{n:03}": b"%d" % n for n in range(600)}
+    folder = await mirror.of(FakeSession({"context": tree}))
+    assert {path.name: path.read_bytes() for path in folder.iterdir()} == tree
+
+
+async def test_second_transfer_fetches_only_changes(mirror: ContextMirror, tmp_path: Path) -> None:
+    """Deleted files are removed, without following a symlink that has replaced a directory."""
+    outside = tmp_path / "outside"
+    outside.mkdir()
+    (outside / "f").touch()
+    first = {"a": b"1", "b": b"same", "d": None, "d/f": b"", "gone": None, "gone/f": b"", "kept": None, "kept/f": b"2"}
+    second = {"a": b"22", "b": b"same", "d": str(outside), "kept": None, "kept/f": b"2", "kept/new": b"new"}
+    identities = []
+    for tree, fetched in ((first, 6), (second, 5), (second, 0)):
+        folder = await mirror.of(
+            FakeSession({"context": {"in": None} | {f"in/{name}": one for name, one in tree.items()}})
+        )
+        assert mirror.fetched == fetched
+        assert {str(path.relative_to(folder / "in")) for path in (folder / "in").rglob("*")} == set(tree)
+        identities.append(mirror.identity)
+    assert (folder / "in/a").read_bytes() == b"22"
+    assert (outside / "f").exists()
+    assert identities[0] != identities[1] == identities[2]
+
+
+@pytest.mark.parametrize(
+    ("name", "age", "folder_changes"),
+    [
+        pytest.param("top", None, False, id="in the topmost folder"),
+        pytest.param("d/f", None, True, id="another took its place"),
+        pytest.param("d/f", -60, False, id="its time had not passed"),
+        pytest.param("d/f", 40 * 365 * 86400, False, id="its time is made up"),
+    ],
+)
+async def test_changed_content_with_same_size_and_mtime_is_detected(
+    mirror: ContextMirror, name: str, age: int | None, folder_changes: bool
+) -> None:
+    moment = _OLD_MTIME if age is None else time.time_ns() - age * 10**9
+    identities = []
+    for number, content in enumerate((b"one", b"two", b"two")):
+        folder = Stat(path="d", mode=_DIRECTORY_MODE, mod_time=_OLD_MTIME + (folder_changes and number > 0))
+        stats = [folder, Stat(path=name, mode=0o644, size=3, mod_time=moment)]
+        await mirror.of(FakeSession({"context": {name: content}}, stats=stats))
+        assert (mirror.files / name).read_bytes() == content
+        assert (mirror.files / name).stat().st_mtime_ns == moment
+        identities.append(mirror.identity)
+    assert identities[0] != identities[1] == identities[2]
+
+
+async def test_file_that_client_could_not_read_is_requested_again(mirror: ContextMirror) -> None:
+    """The client sends an unreadable file as empty."""
+    stats = [Stat(path="d", mode=_DIRECTORY_MODE), Stat(path="d/f", mode=0o644, size=3, mod_time=_OLD_MTIME)]
+    for content in (b"", b"all"):
+        await mirror.of(FakeSession({"context": {"d/f": content}}, stats=stats))
+    assert (mirror.files / "d/f").read_bytes() == b"all"
+
+
+async def test_exclude_patterns_are_sent_to_client_url_encoded(mirror: ContextMirror) -> None:
+    files = FakeSession({"context": {}})
+    await mirror.of(files, exclude=("über*",))
+    assert files.asked[0]["exclude-patterns"] == "%C3%BCber%2A"
+    assert files.asked[0]["exclude-patterns-encoded"] == "1"
+
+
+@pytest.mark.parametrize(
+    "stats",
+    [
+        [Stat(path="../out", mode=0o644)],
+        [Stat(path="/out", mode=0o644)],
+        [Stat(path="a/..", mode=_DIRECTORY_MODE)],
+        [Stat(path="missing/file", mode=0o644)],
+        [Stat(path="link", mode=_SYMLINK_MODE, linkname="elsewhere"), Stat(path="link/file", mode=0o644)],
+        [Stat(path="twice", mode=_DIRECTORY_MODE), Stat(path="twice", mode=_SYMLINK_MODE, linkname="..")],
+        [Stat(path="hard", mode=0o644, linkname="../../out")],
+        [Stat(path="nul\0", mode=0o644)],
+        [Stat(path="", mode=0o644)],
+    ],
+    ids=lambda stats: stats[-1].path or "empty",
+)
+async def test_client_paths_cannot_escape_the_mirror(mirror: ContextMirror, tmp_path: Path, stats: list[Stat]) -> None:
+    with pytest.raises(InvalidArgument, match="client sent"):
+        await mirror.of(FakeSession(stats=stats))
+    assert [path.name for path in tmp_path.rglob("*")] == ["mirror"]
+
+
+async def test_modes_hard_links_and_xattrs_are_preserved(mirror: ContextMirror) -> None:
+    stats = [
+        Stat(path="d", mode=1 << 31 | 1 << 20 | 0o777, xattrs={"user.a": b"1"}),
+        Stat(path="s", mode=1 << 23 | 0o755),
+        Stat(path="z", mode=1 << 23 | 0o755, linkname="s"),
+        Stat(path="zz", mode=1 << 25 | 0o600),
+    ]
+    folder = await mirror.of(FakeSession(stats=stats))
+    assert (folder / "d").stat().st_mode & 0o7777 == 0o1777
+    assert os.getxattr(folder / "d", "user.a") == b"1"
+    assert (folder / "s").stat().st_mode & 0o7777 == 0o4755
+    assert (folder / "z").samefile(folder / "s")
+    assert (folder / "zz").is_fifo()
+    await mirror.of(FakeSession(stats=[Stat(path="d", mode=_DIRECTORY_MODE)]))
+    assert "user.a" not in os.listxattr(folder / "d")

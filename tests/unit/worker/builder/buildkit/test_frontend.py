@@ -1,0 +1,320 @@
+"""Tests the BuildKit frontend with a fake builder and a fake buildx client."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import hashlib
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
+
+from tests.unit.worker.builder.buildkit.fakes import FakeSession, MemoryConnection, connection_pair
+from worker.builder.base import (
+    BuildClient,
+    BuildContext,
+    BuildFailed,
+    BuildRequest,
+    BuildStep,
+    Done,
+    Failed,
+    Log,
+    Planned,
+    ProgressCallback,
+    Started,
+)
+from worker.builder.buildkit.frontend import BuildKitFrontend
+from worker.builder.buildkit.grpc import A, CallFailed, GrpcClient
+from worker.builder.buildkit.http2 import Http2Connection, Http2Stream
+from worker.builder.buildkit.messages import (
+    BridgeSolveRequest,
+    BridgeSolveResponse,
+    Definition,
+    Empty,
+    FileRange,
+    Input,
+    ListWorkersResponse,
+    Operation,
+    Pong,
+    ReadFileRequest,
+    ReadFileResponse,
+    ReturnRequest,
+    RpcStatus,
+    SolveRequest,
+    SolveResponse,
+    Source,
+    StatFileRequest,
+    StatFileResponse,
+    StatusRequest,
+    StatusResponse,
+    Typed,
+)
+from worker.builder.buildkit.protobuf import Message, encode
+from worker.builder.file_workers import HelperPool, WarmHelper
+
+_IMAGE = "sha256:" + "c" * 64
+_IMAGE_EXPORTERS = (Typed(type="moby", attrs={"name": "app"}),)
+_CONTROL, _BRIDGE = "/moby.buildkit.v1.Control/", "/moby.buildkit.v1.frontend.LLBBridge/"
+
+
+class _FakeBuilder:
+    """Returns a fixed image ID, or fails if the Dockerfile contains `false`."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self.request: BuildRequest | None = None
+        self.files: dict[str, bytes] = {}
+        self.secret: bytes | None = None
+        self.user = ""
+
+    @asynccontextmanager
+    async def workspace(self) -> AsyncIterator[Path]:
+        yield self._folder
+
+    @asynccontextmanager
+    async def helpers(self) -> AsyncIterator[HelperPool]:
+        spare = WarmHelper()
+        try:
+            async with HelperPool(spare) as helpers:
+                yield helpers
+        finally:
+            await spare.aclose()
+
+    async def build(
+        self,
+        request: BuildRequest,
+        context: BuildContext | None,
+        progress: ProgressCallback,
+        client: BuildClient | None = None,
+        helpers: Any = None,
+    ) -> str:
+        assert context is not None
+        assert client is not None
+        self.request = request
+        folder = context.folder
+        self.files = {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+        self.secret = await client.get_secret("token")
+        self.user = (await client.get_credentials("docker.io")).username
+        step = BuildStep(id="sha256:1", text="RUN it", number=1, total=1, stage_number=1, stage_total=1, line=2)
+        progress(Planned((step,)))
+        progress(Started(step, datetime.now(UTC)))
+        progress(Log(step, 1, b"hello\n"))
+        if "false" in request.dockerfile:
+            progress(Failed(step, datetime.now(UTC), "it failed", 3))
+            raise BuildFailed("it failed", 3)
+        progress(Done(step, datetime.now(UTC)))
+        return _IMAGE
+
+
+async def _fail_on_non_grpc_stream(stream: Http2Stream) -> None:
+    raise AssertionError(f"{stream.headers} is a call")
+
+
+class _FakeBuildx:
+    """Implements the part of buildx that a build needs. `told` collects the responses of the Status call."""
+
+    def __init__(self, frontend: BuildKitFrontend, files: FakeSession) -> None:
+        self._frontend = frontend
+        self._files = files
+        self.told: list[StatusResponse] = []
+
+    async def __aenter__(self) -> _FakeBuildx:
+        self._group = await asyncio.TaskGroup().__aenter__()
+        self._wires: list[MemoryConnection] = []
+        wire = self._open()
+        link = Http2Connection(wire)
+        self._group.create_task(link.run())
+        self._group.create_task(self._frontend.serve_control(wire.other, _fail_on_non_grpc_stream))
+        session = self._open()
+        self._group.create_task(Http2Connection(session, self._files.serve).run())
+        self._group.create_task(self._frontend.serve_session("s", session.other))
+        await asyncio.sleep(0)
+        self.caller = GrpcClient(link)
+        return self
+
+    def _open(self) -> MemoryConnection:
+        near, _ = connection_pair()
+        self._wires.append(near)
+        return near
+
+    async def __aexit__(self, *error: Any) -> None:
+        for wire in self._wires:
+            wire.close()
+        await self._group.__aexit__(*error)
+
+    async def build(self, attrs: dict[str, str], exporters: tuple[Typed, ...] = _IMAGE_EXPORTERS) -> dict[str, str]:
+        """Run a build and return the exporter response. Raises CallFailed if its Solve call fails."""
+        solving = asyncio.ensure_future(
+            self.caller.call(f"{_CONTROL}Solve", SolveRequest(ref="b", session="s", exporters=exporters), SolveResponse)
+        )
+        status = asyncio.ensure_future(self._follow())
+        named = [("buildkit-controlapi-buildid", "b")]
+        request = BridgeSolveRequest(frontend="dockerfile.v0", frontend_opt=attrs)
+        try:
+            result = (await self.caller.call(f"{_BRIDGE}Solve", request, BridgeSolveResponse, named)).result
+            back = ReturnRequest(result=result)
+        except CallFailed as failed:
+            back = ReturnRequest(error=RpcStatus(code=failed.code, message=failed.message))
+        await self.caller.call(f"{_BRIDGE}Return", back, Empty, named)
+        try:
+            return (await solving).exporter_response
+        finally:
+            await status
+
+    async def _follow(self) -> None:
+        async with self.caller.open(f"{_CONTROL}Status", StatusResponse) as pipe:
+            await pipe.send(StatusRequest(ref="b"))
+            await pipe.end()
+            while responses := await pipe.receive():
+                self.told += responses
+
+
+@pytest.fixture
+def builder(tmp_path: Path) -> _FakeBuilder:
+    return _FakeBuilder(tmp_path)
+
+
+def _frontend(builder: _FakeBuilder) -> BuildKitFrontend:
+    return BuildKitFrontend(builder, None, "n1")  # type: ignore[arg-type]  # no test here asks for the cache
+
+
+_TREE = {"Dockerfile": b"FROM x\nRUN it\nCOPY . /\n", "a": b"A", "b": b"B", ".dockerignore": b"b\n# no\n"}
+
+
+async def test_build_passes_client_inputs_to_builder_and_streams_progress(builder: _FakeBuilder) -> None:
+    files = FakeSession(
+        {"context": _TREE, "dockerfile": _TREE, "other": {"o": b"O"}},
+        secrets={"token": b"geheim"},
+        accounts={"registry-1.docker.io": ("me", "pw")},
+    )
+    async with _FakeBuildx(_frontend(builder), files) as client:
+        answer = await client.build(
+            {
+                "filename": "Dockerfile",
+                "target": "t",
+                "context:other": "local:other",
+                "context:base": "docker-image://alpine",
+            }
+        )
+    assert answer["containerimage.config.digest"] == _IMAGE
+    assert answer["image.name"] == "docker.io/library/app:latest"
+    request = builder.request
+    assert request is not None
+    assert (request.dockerfile, request.target, request.tags) == ("FROM x\nRUN it\nCOPY . /\n", "t", ("app",))
+    assert (builder.secret, builder.user) == (b"geheim", "me")
+    assert request.contexts["base"] == "alpine"
+    assert isinstance(request.contexts["other"], BuildContext)
+    assert (request.contexts["other"].folder / "o").read_bytes() == b"O"
+    assert "a" in builder.files
+    excluded = [asked.get("exclude-patterns") for asked in files.asked if asked["dir-name"] == "context"]
+    assert excluded == [None, "b"]
+    vertices = {vertex.name: vertex for told in client.told for vertex in told.vertexes}
+    assert {"[internal] load build context", "[1/1] RUN it"} <= set(vertices)
+    assert all(vertex.completed for vertex in vertices.values())
+    assert b"".join(log.msg for told in client.told for log in told.logs) == b"hello\n"
+
+
+async def test_build_without_secrets_credentials_or_exporters(builder: _FakeBuilder) -> None:
+    async with _FakeBuildx(_frontend(builder), FakeSession({"context": _TREE, "dockerfile": _TREE})) as client:
+        await client.build({}, exporters=())
+    assert (builder.secret, builder.user) == (None, "")
+    assert builder.request is not None
+    assert builder.request.tags == ()
+
+
+async def test_failed_build_reports_error_on_its_vertex(builder: _FakeBuilder) -> None:
+    tree = {"Dockerfile": b"FROM x\nRUN false\n"}
+    async with _FakeBuildx(_frontend(builder), FakeSession({"context": tree, "dockerfile": tree})) as client:
+        with pytest.raises(CallFailed, match="it failed"):
+            await client.build({})
+    vertex = next(vertex for told in client.told for vertex in told.vertexes if vertex.name == "[1/1] RUN it")
+    assert vertex.error == "it failed"
+
+
+@pytest.mark.parametrize(
+    ("attrs", "said"),
+    [
+        ({"filename": "Other"}, "Cannot locate specified Dockerfile: Other"),
+        ({"surprise": "x"}, "'surprise'"),
+        ({"context:x": "oci-layout://y"}, "give a folder, a git repository"),
+    ],
+)
+async def test_invalid_build_attributes_are_rejected(builder: _FakeBuilder, attrs: dict[str, str], said: str) -> None:
+    async with _FakeBuildx(_frontend(builder), FakeSession({"context": _TREE, "dockerfile": _TREE})) as client:
+        with pytest.raises(CallFailed, match=said):
+            await client.build(attrs)
+
+
+async def test_raw_llb_builds_are_rejected(builder: _FakeBuilder) -> None:
+    """An empty definition has no operations, so it is accepted and yields an empty result."""
+    async with _FakeBuildx(_frontend(builder), FakeSession()) as client:
+        for ref, definition in (("x", Definition(operations=(b"1",))), ("y", Definition())):
+            solved = client.caller.call(f"{_CONTROL}Solve", SolveRequest(ref=ref, definition=definition), SolveResponse)
+            if definition.operations:
+                with pytest.raises(CallFailed, match="not LLB"):
+                    await solved
+            else:
+                assert (await solved).exporter_response == {}
+
+
+async def test_client_can_stat_and_read_files_before_a_build(builder: _FakeBuilder) -> None:
+    """Newer clients check for a policy file next to the Dockerfile, and `bake` reads its own file."""
+
+    async def serve(_: web.Request) -> web.Response:
+        return web.Response(text="some text")
+
+    app = web.Application()
+    app.router.add_get("/bake.hcl", serve)
+    named = [("buildkit-controlapi-buildid", "b")]
+    async with TestServer(app) as server, _FakeBuildx(_frontend(builder), FakeSession()) as client:
+
+        async def call_bridge(method: str, request: Message, answer: type[A]) -> A:
+            return await client.caller.call(f"{_BRIDGE}{method}", request, answer, named)
+
+        begun = SolveRequest(ref="b", session="s", internal=True)
+        solving = asyncio.ensure_future(client.caller.call(f"{_CONTROL}Solve", begun, SolveResponse))
+        source = encode(Operation(source=Source(identifier=str(server.make_url("/bake.hcl")))))
+        whole = Operation(inputs=(Input(digest=f"sha256:{hashlib.sha256(source).hexdigest()}"),))
+        definition = Definition(operations=(source, encode(whole)))
+        result = (await call_bridge("Solve", BridgeSolveRequest(definition=definition), BridgeSolveResponse)).result
+        assert result is not None
+        assert result.ref is not None
+        ref = result.ref.id
+        stat = (await call_bridge("StatFile", StatFileRequest(ref=ref, path="bake.hcl"), StatFileResponse)).stat
+        assert stat is not None
+        assert (stat.path, stat.size) == ("bake.hcl", 9)
+        part = ReadFileRequest(ref=ref, path="/bake.hcl", range=FileRange(offset=5, length=3))
+        assert (await call_bridge("ReadFile", part, ReadFileResponse)).data == b"tex"
+        with pytest.raises(CallFailed, match="no such file"):
+            await call_bridge("StatFile", StatFileRequest(ref=ref, path="Dockerfile.rego"), StatFileResponse)
+        await call_bridge("Return", ReturnRequest(), Empty)
+        assert (await solving).exporter_response == {}
+
+
+async def test_worker_reports_platform_and_capabilities(builder: _FakeBuilder) -> None:
+    async with _FakeBuildx(_frontend(builder), FakeSession()) as client:
+        (worker,) = (await client.caller.call(f"{_CONTROL}ListWorkers", Empty(), ListWorkersResponse)).record
+        pong = await client.caller.call(f"{_BRIDGE}Ping", Empty(), Pong)
+    assert worker.platforms[0].os == "linux"
+    assert {"return", "returnmap"} <= {cap.id for cap in pong.frontend if cap.enabled}
+
+
+def test_error_details_include_dockerfile_source_and_line() -> None:
+    from worker.builder.buildkit.errors import DockerfileStatusError, parse_error_line
+    from worker.builder.buildkit.messages import SourceInfo
+    from worker.builder.buildkit.protobuf import decode
+
+    error = BuildFailed("dockerfile parse error on line 7: odd", 1)
+    assert parse_error_line(error) == 7
+    refused = DockerfileStatusError(error, SourceInfo(filename="Dockerfile", data=b"FROM x"), 7)
+    (detail,) = decode(refused.details, RpcStatus).details
+    shown = json.loads(detail.value)
+    assert base64.b64decode(shown["info"]["data"]) == b"FROM x"
+    assert shown["ranges"][0]["start"] == {"line": 7}

@@ -1,0 +1,132 @@
+"""Tests Shoal's gRPC client against its own server: unary and streaming calls, errors, flow control and cancellation."""
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping
+
+import pytest
+
+from common.errors import NotFound
+from tests.unit.worker.builder.buildkit.fakes import connection_pair, grpc_client
+from worker.builder.buildkit.errors import to_grpc_error
+from worker.builder.buildkit.grpc import (
+    UNIMPLEMENTED,
+    UNKNOWN,
+    CallFailed,
+    GrpcClient,
+    GrpcMethod,
+    GrpcServer,
+    GrpcStatusError,
+)
+from worker.builder.buildkit.http2 import Http2Connection, StreamLost
+from worker.builder.buildkit.session_messages import Bytes
+
+Headers = Mapping[str, str]
+
+
+async def _echo(headers: Headers, request: Bytes) -> Bytes:
+    return Bytes(data=request.data + headers.get("more", "").encode())
+
+
+async def _stream_bytes(_: Headers, request: Bytes) -> AsyncIterator[Bytes]:
+    for letter in request.data:
+        yield Bytes(data=bytes([letter]))
+
+
+async def _raise_not_found(_: Headers, __: Bytes) -> Bytes:
+    raise NotFound("no such thing: 100 % – gone")
+
+
+async def _raise_status(_: Headers, __: Bytes) -> Bytes:
+    raise GrpcStatusError(7, "not today")
+
+
+_METHODS = GrpcServer(
+    {
+        "/echo": GrpcMethod(Bytes, _echo),
+        "/many": GrpcMethod(Bytes, _stream_bytes),
+        "/missing": GrpcMethod(Bytes, _raise_not_found),
+        "/refused": GrpcMethod(Bytes, _raise_status),
+    },
+    to_grpc_error,
+)
+
+
+async def test_unary_call() -> None:
+    async with grpc_client(_METHODS) as caller:
+        assert await caller.call("/echo", Bytes(data=b"a"), Bytes, [("more", "b")]) == Bytes(data=b"ab")
+
+
+async def test_server_streaming_call() -> None:
+    async with grpc_client(_METHODS) as caller, caller.open("/many", Bytes) as pipe:
+        await pipe.send(Bytes(data=b"xyz"))
+        await pipe.end()
+        found = []
+        while pieces := await pipe.receive():
+            found += [piece.data for piece in pieces]
+        assert found == [b"x", b"y", b"z"]
+
+
+@pytest.mark.parametrize(
+    ("path", "code", "message"),
+    [
+        ("/missing", UNKNOWN, "no such thing: 100 % – gone"),
+        ("/refused", 7, "not today"),
+        ("/other", UNIMPLEMENTED, "/other is not supported by this engine's builder"),
+    ],
+)
+async def test_errors_map_to_grpc_status(path: str, code: int, message: str) -> None:
+    async with grpc_client(_METHODS) as caller:
+        with pytest.raises(CallFailed) as caught:
+            await caller.call(path, Bytes(), Bytes)
+        assert (caught.value.code, caught.value.message) == (code, message)
+
+
+async def test_message_larger_than_flow_control_window() -> None:
+    data = bytes(range(256)) * (5 << 12)  # 5 MiB; the initial stream window is 64 KiB
+    async with grpc_client(_METHODS) as caller:
+        assert (await caller.call("/echo", Bytes(data=data), Bytes)).data == data
+
+
+async def test_concurrent_calls() -> None:
+    async with grpc_client(_METHODS) as caller:
+        answers = await asyncio.gather(*(caller.call("/echo", Bytes(data=b"%d" % n), Bytes) for n in range(50)))
+        assert [answer.data for answer in answers] == [b"%d" % n for n in range(50)]
+
+
+async def test_closing_a_call_cancels_its_handler() -> None:
+    began, ended = asyncio.Event(), asyncio.Event()
+
+    async def slow(_: Headers, __: Bytes) -> Bytes:
+        began.set()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            ended.set()
+        raise AssertionError
+
+    async with grpc_client(GrpcServer({"/slow": GrpcMethod(Bytes, slow)}, to_grpc_error)) as caller:
+        async with caller.open("/slow", Bytes) as pipe:
+            await pipe.send(Bytes(data=b"x"))
+            await began.wait()
+        await asyncio.wait_for(ended.wait(), 1)
+
+
+async def test_peer_disconnect_fails_open_and_new_streams() -> None:
+    near, far = connection_pair()
+    link = Http2Connection(near)
+    async with asyncio.TaskGroup() as group:
+        group.create_task(link.run())
+        await asyncio.sleep(0)
+        async with GrpcClient(link).open("/never", Bytes) as pipe:
+            far.close()
+            with pytest.raises(StreamLost):
+                await pipe.receive()
+    with pytest.raises(StreamLost):
+        await link.open_stream([(":method", "POST"), (":scheme", "http"), (":path", "/x"), (":authority", "a")])
+
+
+async def test_non_http2_input_closes_the_connection() -> None:
+    near, far = connection_pair()
+    link = Http2Connection(near, _METHODS)
+    await far.send(b"GET / HTTP/1.1\r\n\r\n")
+    await asyncio.wait_for(link.run(), 1)

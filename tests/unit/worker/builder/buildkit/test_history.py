@@ -1,0 +1,151 @@
+"""Tests the build history API that `docker buildx history` uses."""
+
+import asyncio
+import json
+from contextlib import aclosing
+from datetime import UTC, datetime
+
+import pytest
+
+from common.errors import NotFound, Unsupported
+from worker.builder.base import BuildStep, Cached, Done, Log, Planned, Started
+from worker.builder.buildkit.history import HistoryService
+from worker.builder.buildkit.history_messages import (
+    COMPLETE,
+    DELETED,
+    STARTED,
+    HistoryEvent,
+    HistoryRequest,
+    InfoRequest,
+    ReadRequest,
+    UpdateHistoryRequest,
+)
+from worker.builder.buildkit.jobs import BuildJobs
+from worker.builder.buildkit.messages import SolveRequest
+from worker.builder.buildkit.steps import make_step, report_step
+from worker.builder.buildkit.traces import ParentSpan, parse_traceparent
+
+TRACEPARENT = f"00-{'ab' * 16}-{'cd' * 8}-01"
+
+
+@pytest.fixture
+def jobs() -> BuildJobs:
+    return BuildJobs()
+
+
+async def build(jobs: BuildJobs, ref: str, *, fails: bool = False) -> None:
+    async with jobs.start_job(SolveRequest(ref=ref), TRACEPARENT) as job:
+        job.attrs = {"filename": "Dockerfile"}
+        steps = [BuildStep(id=f"sha256:{n}", text=f"RUN {n}", stage_total=2, stage_number=n) for n in (1, 2)]
+        job.progress(Planned(tuple(steps)))
+        for step in steps[: 1 if fails else 2]:
+            job.progress(Started(step, datetime.now(UTC)))
+            job.progress(Log(step, 1, b"said\n"))
+            job.progress(Done(step, datetime.now(UTC)))
+        job.progress(Cached(steps[0]))
+        if fails:
+            raise Unsupported("not this")
+
+
+async def history_events(jobs: BuildJobs, **request: object) -> list[HistoryEvent]:
+    answer = HistoryService(jobs)._listen({}, HistoryRequest(early_exit=True, **request))  # type: ignore[arg-type]
+    return [event async for event in answer]
+
+
+async def test_record_has_attributes_step_counts_and_error(jobs: BuildJobs) -> None:
+    await build(jobs, "one")
+    with pytest.raises(Unsupported):
+        await build(jobs, "two", fails=True)
+    one, two = (event.record for event in await history_events(jobs))
+    assert one is not None
+    assert two is not None
+    assert (one.ref, one.frontend_attrs, one.error) == ("one", {"filename": "Dockerfile"}, None)
+    assert (one.total_steps, one.completed_steps, one.cached_steps) == (2, 2, 1)
+    assert (two.completed_steps, two.error and two.error.message) == (1, "not this")
+    assert one.created_at < one.completed_at  # type: ignore[operator]
+    assert [event.record and event.record.ref for event in await history_events(jobs, ref="two")] == ["two"]
+    assert await history_events(jobs, active_only=True) == []
+    async with jobs.start_job(SolveRequest(ref="probe", internal=True)):
+        assert len(await history_events(jobs)) == 2
+
+
+async def test_record_hides_client_credentials_and_session_ids(jobs: BuildJobs) -> None:
+    attrs = {"context": "https://me:secret@git.example/x.git", "local-sessionid:context": "abc", "target": "app"}
+    async with (
+        jobs.start_job(SolveRequest(ref="one", frontend_attrs=attrs)) as job,
+        report_step(job.progress, make_step(f"load {attrs['context']}")),
+    ):
+        pass
+    (event,) = await history_events(jobs)
+    assert event.record is not None
+    assert event.record.frontend_attrs == {"context": "https://***@git.example/x.git", "target": "app"}
+    assert [step.name for step in job.progress.steps()] == ["load https://***@git.example/x.git"]
+
+
+async def test_listener_receives_started_complete_and_deleted_events(jobs: BuildJobs) -> None:
+    await build(jobs, "before")
+    async with aclosing(HistoryService(jobs)._listen({}, HistoryRequest(active_only=True))) as events:  # type: ignore[type-var]
+        waiting = asyncio.ensure_future(anext(events))
+        await asyncio.sleep(0)
+        async with jobs.start_job(SolveRequest(ref="now")):
+            event = await waiting
+            assert (event.type, event.record.ref, event.record.trace) == (STARTED, "now", None)
+        event = await anext(events)
+        assert (event.type, event.record.ref) == (COMPLETE, "now")
+        await HistoryService(jobs)._update({}, UpdateHistoryRequest(ref="before", delete=True))
+        event = await anext(events)
+        assert (event.type, event.record.ref) == (DELETED, "before")
+
+
+async def test_a_pinned_build_outlives_newer_ones(jobs: BuildJobs) -> None:
+    history = HistoryService(jobs)
+    await build(jobs, "kept")
+    await history._update({}, UpdateHistoryRequest(ref="kept", pinned=True))
+    for number in range(60):
+        await build(jobs, str(number))
+    refs = [event.record.ref for event in await history_events(jobs) if event.record]
+    assert refs[:2] == ["kept", "10"]
+    for request in (UpdateHistoryRequest(ref="0", delete=True), UpdateHistoryRequest(ref="0", pinned=True)):
+        with pytest.raises(NotFound):
+            await history._update({}, request)
+
+
+async def test_build_trace_continues_client_trace(jobs: BuildJobs) -> None:
+    history = HistoryService(jobs)
+    await build(jobs, "one")
+    (event,) = await history_events(jobs)
+    assert event.record is not None
+    assert event.record.trace is not None
+    digest, size = event.record.trace.digest, event.record.trace.size
+    info = (await history._content_info({}, InfoRequest(digest=digest))).info
+    assert info is not None
+    assert info.size == size
+    data = b"".join([part.data async for part in history._read_content({}, ReadRequest(digest=digest))])
+    assert len(data) == size
+    assert [part.data async for part in history._read_content({}, ReadRequest(digest=digest, offset=2, size=3))] == [
+        data[2:5]
+    ]
+    whole, *steps = map(json.loads, data.splitlines())
+    assert {span["SpanContext"]["TraceID"] for span in (whole, *steps)} == {"ab" * 16}
+    assert whole["Parent"]["SpanID"] == "cd" * 8
+    assert [(step["Name"], step["Parent"]) for step in steps] == [
+        (name, whole["SpanContext"]) for name in ("[1/2] RUN 1", "[2/2] RUN 2")
+    ]
+    with pytest.raises(NotFound):
+        await history._content_info({}, InfoRequest(digest="sha256:0"))
+
+
+def test_trace_id_is_generated_if_traceparent_is_missing_or_invalid() -> None:
+    for header in ("", "00-x-y-01", f"00-{'zz' * 16}-{'cd' * 8}-01"):
+        found = parse_traceparent(header, "ref")
+        assert (len(found.trace), found.span) == (32, "0" * 16)
+    assert parse_traceparent(TRACEPARENT, "ref") == ParentSpan("ab" * 16, "cd" * 8)
+
+
+async def test_progress_of_finished_build_can_be_replayed(jobs: BuildJobs) -> None:
+    await build(jobs, "one")
+    (job,) = jobs.list_jobs()
+    assert not job.progress.is_drained
+    first = [response async for response in job.progress.follow()]
+    assert job.progress.is_drained
+    assert job.progress.replay() == first[0]

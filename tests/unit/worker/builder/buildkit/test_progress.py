@@ -1,0 +1,74 @@
+"""Tests converting build events to BuildKit vertices, statuses, logs and warnings."""
+
+from datetime import UTC, datetime
+
+from worker.builder.base import BuildEvent, BuildStep, Cached, Done, Failed, Log, Planned, Started, Transfer, Warned
+from worker.builder.buildkit.messages import StatusResponse
+from worker.builder.buildkit.progress import StatusBuffer
+
+_NOW = datetime(2026, 1, 1, tzinfo=UTC)
+_FROM_STEP = BuildStep(id="sha256:1", text="FROM x", number=1, total=2, stage="base", stage_number=1, stage_total=2)
+_RUN_STEP = BuildStep(
+    id="sha256:2", text="RUN y", inputs=("sha256:1",), number=2, total=2, stage="base", stage_number=2, stage_total=2
+)
+
+
+async def _status_responses(*events: BuildEvent) -> list[StatusResponse]:
+    board = StatusBuffer()
+    board.set_dockerfile("Dockerfile", "FROM x\nRUN y\n")
+    for event in events:
+        board(event)
+    board.close()
+    return [response async for response in board.follow()]
+
+
+async def test_steps_are_reported_as_vertices() -> None:
+    (told,) = await _status_responses(
+        Planned((_FROM_STEP, _RUN_STEP)),
+        Started(_FROM_STEP, _NOW),
+        Cached(_FROM_STEP),
+        Done(_FROM_STEP, _NOW),
+        Started(_RUN_STEP, _NOW),
+        Failed(_RUN_STEP, _NOW, "no", 1),
+    )
+    one, two = told.vertexes
+    assert (one.name, one.cached, one.started, one.completed, one.error) == ("[base 1/2] FROM x", True, _NOW, _NOW, "")
+    assert (two.inputs, two.cached, two.completed, two.error) == (("sha256:1",), False, _NOW, "no")
+
+
+async def test_transfers_complete_with_their_step() -> None:
+    (told,) = await _status_responses(
+        Started(_FROM_STEP, _NOW), Transfer(_FROM_STEP, "abc", "Downloading", 3, 9), Done(_FROM_STEP, _NOW)
+    )
+    (part,) = told.statuses
+    assert (part.id, part.vertex, part.current, part.total, part.completed) == (
+        "downloading abc",
+        "sha256:1",
+        3,
+        9,
+        _NOW,
+    )
+
+
+async def test_output_is_complete_and_in_order() -> None:
+    pieces = [b"%07d\n" % n for n in range(20_000)]
+    told = await _status_responses(*(Log(_RUN_STEP, 1, piece) for piece in pieces))
+    assert b"".join(log.msg for one in told for log in one.logs) == b"".join(pieces)
+
+
+async def test_long_output_is_clipped_to_head_and_tail() -> None:
+    pieces = [Log(_RUN_STEP, 1, b"%07d\n" % n * 1000) for n in range(5000)]
+    told = await _status_responses(*pieces, Failed(_RUN_STEP, _NOW, "it failed", 1))
+    output = b"".join(log.msg for one in told for log in one.logs)
+    assert len(output) < 3 << 20
+    assert output.startswith(b"0000000\n")
+    assert output.endswith(b"0004999\n")
+    assert b"\n[output clipped]\n" in output
+
+
+async def test_warnings_point_into_the_dockerfile() -> None:
+    (told,) = await _status_responses(Started(_FROM_STEP, _NOW), Warned("odd", 2))
+    (warning,) = told.warnings
+    assert (warning.short, warning.ranges[0].start.line, warning.vertex) == (b"odd", 2, "sha256:1")
+    assert warning.info is not None
+    assert warning.info.filename == "Dockerfile"

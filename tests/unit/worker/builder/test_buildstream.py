@@ -1,0 +1,123 @@
+"""Tests the progress output of the classic build endpoint."""
+
+from datetime import UTC, datetime
+from typing import Any
+
+import msgspec
+
+from worker.api.buildstream import ClassicFormatter
+from worker.builder.base import BuildStep, Cached, Done, Failed, Kept, Log, Planned, Started, Transfer, Warned
+from worker.builder.intermediate import IntermediateContainers
+
+NOW = datetime(2024, 1, 1, tzinfo=UTC)
+
+
+def step(number: int, text: str = "RUN x", *, runs: bool = False, after: BuildStep | None = None) -> BuildStep:
+    inputs = (after.id,) if after else ()
+    place = {"number": number, "total": 3, "stage_number": number, "stage_total": 3}
+    return BuildStep(id=f"sha256:{text}{number}", text=text, runs=runs, inputs=inputs, **place)
+
+
+class FakeContainers(IntermediateContainers):
+    """Names each intermediate container after its step."""
+
+    def container_id(self, step: BuildStep) -> str:
+        return step.id.removeprefix("sha256:")
+
+
+class RecordedStream:
+    def __init__(self, *steps: BuildStep, succeeded: bool = False) -> None:
+        self.messages: list[dict[str, Any]] = []
+        self.tell = ClassicFormatter(self.messages.append, FakeContainers(None, succeeded=succeeded, failed=True))
+        self.tell(Planned(steps))
+
+    @property
+    def text(self) -> str:
+        return "".join(message.get("stream", "") for message in self.messages)
+
+
+def test_retained_container_is_not_reported_as_removed() -> None:
+    one = step(1, runs=True)
+    stream = RecordedStream(one, succeeded=True)
+    stream.tell(Started(one, NOW))
+    stream.tell(Done(one, NOW, "abc"))
+    assert stream.text == "Step 1/3 : RUN x\n ---> Running in RUN x1\n ---> abc\n"
+
+
+def test_run_step_reports_container_and_output() -> None:
+    one = step(1, runs=True)
+    stream = RecordedStream(one)
+    stream.tell(Started(one, NOW))
+    assert stream.text == "Step 1/3 : RUN x\n"
+    stream.tell(Log(one, 1, "ö".encode()[:1]))
+    stream.tell(Log(one, 1, "ö".encode()[1:] + b"\n"))
+    stream.tell(Log(one, 2, b"bad\n"))
+    stream.tell(Done(one, NOW, "abc"))
+    assert stream.text == (
+        "Step 1/3 : RUN x\n ---> Running in RUN x1\nö\n\x1b[91mbad\n\x1b[0m"
+        " ---> Removed intermediate container RUN x1\n ---> abc\n"
+    )
+
+
+def test_a_cached_step_does_not_run() -> None:
+    one = step(1, runs=True)
+    stream = RecordedStream(one)
+    for event in (Started(one, NOW), Cached(one), Done(one, NOW, "abc")):
+        stream.tell(event)
+    assert stream.text == "Step 1/3 : RUN x\n ---> Using cache\n ---> abc\n"
+
+
+def test_parallel_steps_are_reported_in_order() -> None:
+    one, two, three = (step(number, f"RUN {number}") for number in (1, 2, 3))
+    stream = RecordedStream(one, two, three)
+    for started in (three, one, two):
+        stream.tell(Started(started, NOW))
+    stream.tell(Done(three, NOW, "c"))
+    stream.tell(Done(two, NOW, "b"))
+    assert stream.text == "Step 1/3 : RUN 1\n"
+    stream.tell(Done(one, NOW, "a"))
+    lines = [f"Step {n}/3 : RUN {n}\n ---> {result}\n" for n, result in ((1, "a"), (2, "b"), (3, "c"))]
+    assert stream.text == "".join(lines)
+
+
+def test_image_id_of_a_stage_is_reported_before_the_next_stage() -> None:
+    one, two = step(1, "FROM a"), step(2, "FROM b")
+    one = msgspec.structs.replace(one, stage_total=1)
+    stream = RecordedStream(one, two)
+    for event in (Started(one, NOW), Started(two, NOW), Done(one, NOW, "a"), Done(two, NOW, "b")):
+        stream.tell(event)
+    assert stream.text == "Step 1/3 : FROM a\n ---> a\n"
+    stream.tell(Kept(one, "sha256:a"))
+    assert stream.messages[2] == {"aux": {"ID": "sha256:a"}}
+    assert stream.text.endswith("Step 2/3 : FROM b\n ---> b\n")
+
+
+def test_output_of_failed_step_is_flushed_immediately() -> None:
+    one, two = step(1, "RUN 1"), step(2, "RUN 2")
+    stream = RecordedStream(one, two)
+    stream.tell(Started(one, NOW))
+    stream.tell(Started(two, NOW))
+    stream.tell(Log(two, 1, b"why\n"))
+    assert "why" not in stream.text
+    stream.tell(Failed(two, NOW, "no", 1))
+    assert stream.text == "Step 1/3 : RUN 1\nStep 2/3 : RUN 2\nwhy\n"
+
+
+def test_onbuild_triggers_are_reported_and_export_step_is_hidden() -> None:
+    one = step(1, "FROM a")
+    trigger, export = step(0, "RUN trigger", after=one), step(0, "exporting to image", after=one)
+    stream = RecordedStream(one)
+    for event in (Started(one, NOW), Done(one, NOW, "a"), Started(trigger, NOW), Done(trigger, NOW, "t")):
+        stream.tell(event)
+    stream.tell(Started(export, NOW))
+    stream.tell(Done(export, NOW, "e"))
+    assert stream.text == "Step 1/3 : FROM a\n ---> a\n# Executing a build trigger : RUN trigger\n ---> t\n"
+
+
+def test_transfers_and_warnings_are_forwarded() -> None:
+    one = step(1)
+    stream = RecordedStream(one)
+    message: dict[str, object] = {"status": "Downloading", "id": "x"}
+    stream.tell(Transfer(one, name="x", status="Downloading", message=message))
+    stream.tell(Warned("odd"))
+    assert stream.messages == [message, {"stream": "[Warning] odd\n"}]

@@ -1,0 +1,70 @@
+"""Tests which cache directories are retained, and that their recorded sizes are accurate."""
+
+from pathlib import Path
+
+import pytest
+
+from worker.builder.cachemounts import CACHE_MOUNT_KIND, LOCAL_SOURCE_KIND, CacheMounts
+from worker.builder.layout import BuildLayout
+from worker.images.layout import StorageLayout as ImageLayout
+
+
+@pytest.fixture
+def layout(tmp_path: Path) -> BuildLayout:
+    made = BuildLayout(ImageLayout(tmp_path))
+    made.create_dirs()
+    return made
+
+
+async def use_cache(caches: CacheMounts, kind: str = LOCAL_SOURCE_KIND, *, fill: bool = True) -> None:
+    async with caches.acquire("shop", "private", (-1, -1), 0o700, kind) as (folder, _):
+        if fill:
+            (folder / "file").touch()
+
+
+async def measured_size(size: int) -> int:
+    return size
+
+
+def reload_caches(layout: BuildLayout) -> CacheMounts:
+    caches = CacheMounts(layout)
+    caches.start_up()
+    return caches
+
+
+async def test_empty_source_cache_is_discarded(layout: BuildLayout) -> None:
+    caches = CacheMounts(layout)
+    await use_cache(caches, fill=False)
+    assert [*caches, *layout.caches.iterdir(), *layout.work_dir.iterdir()] == []
+    await use_cache(caches)
+    await use_cache(caches, CACHE_MOUNT_KIND, fill=False)
+    assert [one.kind for one in caches] == [LOCAL_SOURCE_KIND, CACHE_MOUNT_KIND]
+
+
+async def test_cache_used_during_measurement_is_measured_again(layout: BuildLayout) -> None:
+    async def measure_during_use() -> int:
+        await use_cache(caches)
+        return 0
+
+    caches = CacheMounts(layout)
+    await use_cache(caches)
+    (one,) = caches.unmeasured()
+    await caches.record_size(one.name, measure_during_use())
+    assert len(caches.unmeasured()) == 1
+    await caches.record_size(one.name, measured_size(7))
+    assert caches.unmeasured() == []
+
+
+async def test_cache_size_survives_daemon_restart(layout: BuildLayout) -> None:
+    caches = CacheMounts(layout)
+    await use_cache(caches)
+    (one,) = caches.unmeasured()
+    await caches.record_size(one.name, measured_size(7))
+    assert [one.size for one in reload_caches(layout)] == [7]
+
+
+async def test_cache_with_truncated_record_is_deleted_on_startup(layout: BuildLayout) -> None:
+    await use_cache(CacheMounts(layout))
+    (record,) = layout.caches.glob("*/cache.json")
+    record.write_bytes(b"")
+    assert [*reload_caches(layout), *layout.caches.iterdir()] == []

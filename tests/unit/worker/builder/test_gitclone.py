@@ -1,0 +1,144 @@
+"""Tests that Git contexts and their submodules are fetched without the daemon's own credentials."""
+
+import asyncio
+import socket
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
+
+from common.errors import InvalidArgument, Unsupported
+from common.fs.gitsource import GitSource, fetch_commands, user_git_environment
+from tests.harness.machine import run
+from tests.harness.ports import free_port
+from tests.harness.wait import until
+from worker.builder.base import StaticBuildClient
+from worker.builder.gitclone import clone_source
+
+# A fake ssh that, like a real server, requires a key or an SSH agent.
+FAKE_SSH = """#!/bin/sh
+[ -e "$HOME/.ssh/id" ] || [ -S "$SSH_AUTH_SOCK" ] || { echo denied >&2; exit 255; }
+for last; do :; done
+exec sh -c "$last"
+"""
+
+
+def _is_listening(port: int) -> bool:
+    with socket.socket() as client:
+        return client.connect_ex(("127.0.0.1", port)) == 0
+
+
+def _create_repository(folder: Path, *submodule: str, names: str = "sha1") -> None:
+    git = ("git", "-C", str(folder), "-c", "user.name=n", "-c", "user.email=e@x", "-c", "protocol.file.allow=always")
+    folder.mkdir()
+    run(*git, "init", "-q", f"--object-format={names}")
+    if submodule:
+        run(*git, "submodule", "-q", "add", submodule[0], "sub")
+        run(*git, "config", "-f", ".gitmodules", "submodule.sub.url", submodule[1])
+    (folder / "file").write_text("x")
+    run(*git, "add", "-A")
+    run(*git, "commit", "-qm", "one")
+
+
+@pytest.fixture
+def url(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    """Serve a repository whose submodule requires root's SSH key, and yield its URL."""
+    for program, text in (("bin/ssh", FAKE_SSH), ("home/.ssh/id", "the key")):
+        (tmp_path / program).parent.mkdir(parents=True)
+        (tmp_path / program).write_text(text)
+        (tmp_path / program).chmod(0o700)
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    monkeypatch.setenv("PATH", f"{tmp_path}/bin:/usr/bin:/bin")
+    _create_repository(tmp_path / "private")
+    _create_repository(tmp_path / "public", str(tmp_path / "private"), f"ssh://127.0.0.1{tmp_path}/private")
+    _create_repository(tmp_path / "modern", names="sha256")
+    port = free_port()
+    served = ("--export-all", "--reuseaddr", "--listen=127.0.0.1", f"--port={port}", f"--base-path={tmp_path}")
+    with subprocess.Popen(["git", "daemon", *served], start_new_session=True, stderr=subprocess.DEVNULL) as server:
+        until(lambda: _is_listening(port), "git's server listens")
+        yield f"git://127.0.0.1:{port}/public"
+        server.terminate()
+
+
+async def test_submodule_fetch_cannot_use_host_ssh_key(url: str, tmp_path: Path) -> None:
+    own = tmp_path / "own"
+    own.mkdir()
+    for command in fetch_commands(GitSource(url), own, "", whole=True):
+        run("env", *(f"{name}={value}" for name, value in user_git_environment().items()), *command)
+    assert (own / "sub" / "file").read_text() == "x", "a user has that key"
+    others = tmp_path / "others"
+    others.mkdir()
+    with pytest.raises(InvalidArgument, match="transport 'ssh' not allowed"):
+        await clone_source(GitSource(url), others)
+
+
+class ClientWithAgent(StaticBuildClient):
+    """Simulates a build client that forwards an SSH agent."""
+
+    async def has_ssh_agent(self, id: str) -> bool:
+        return id == "default"
+
+
+async def test_submodule_fetch_uses_forwarded_ssh_agent(url: str, tmp_path: Path) -> None:
+    (tmp_path / "given").mkdir()
+    found = await clone_source(GitSource(url), tmp_path / "given", ClientWithAgent())
+    assert (found / "sub" / "file").read_text() == "x"
+
+
+async def test_clone_supports_sha256_repositories(url: str, tmp_path: Path) -> None:
+    """An abbreviated hash requires fetching the full history, because a server cannot resolve it."""
+    commit = run("git", "-C", str(tmp_path / "modern"), "rev-parse", "HEAD").strip()
+    for reference in ("", commit, commit[:12]):
+        into = tmp_path / f"into{len(reference)}"
+        into.mkdir()
+        found = await clone_source(GitSource(url.replace("public", "modern"), reference, checksum=commit), into)
+        assert (found / "file").read_text() == "x"
+
+
+def _exposed_text(folder: Path) -> str:
+    """Return the command lines of the Git processes, which other users can see, and the Git config files under `folder`."""
+    processes = [line for line in run("ps", "-eo", "args").splitlines() if "r.git" in line]
+    assert processes
+    return "\n".join([*processes, *(path.read_text() for path in folder.rglob("config"))])
+
+
+@pytest.mark.parametrize(
+    ("account", "secrets", "header"),
+    [
+        ("", {}, ""),
+        ("", {"GIT_AUTH_TOKEN": b"hush\n"}, "basic eC1hY2Nlc3MtdG9rZW46aHVzaA=="),
+        ("", {"GIT_AUTH_HEADER": b"Bearer hush", "GIT_AUTH_TOKEN.other.example": b"x"}, "Bearer hush"),
+        ("", {"GIT_AUTH_TOKEN": b"x", "GIT_AUTH_HEADER.127.0.0.1": b"Bearer own"}, "Bearer own"),
+        ("me:hu%40sh@", {}, "basic bWU6aHVAc2g="),
+        ("hush@", {}, "basic aHVzaDo="),
+        ("me:other@", {"GIT_AUTH_HEADER": b"Bearer hush"}, "Bearer hush"),
+    ],
+)
+async def test_clone_authenticates_with_build_secret_or_url_credentials(
+    tmp_path: Path, account: str, secrets: dict[str, bytes], header: str
+) -> None:
+    """Credentials must not appear in Git's arguments or on disk."""
+    shown, seen = set(), list[str]()
+
+    async def record_request(request: web.Request) -> web.Response:
+        shown.add(request.headers.get("Authorization", ""))
+        seen.append(await asyncio.to_thread(_exposed_text, tmp_path))
+        return web.Response(status=404)
+
+    app = web.Application()
+    app.router.add_get("/{path:.*}", record_request)
+    async with TestServer(app) as server:
+        url = str(server.make_url("/r.git")).replace("://", f"://{account}")
+        with pytest.raises(InvalidArgument, match="fetching http"):
+            await clone_source(GitSource(url), tmp_path, StaticBuildClient(secrets))
+    assert shown == {header}
+    assert not [word for word in ("hush", "hu%40sh", "Bearer") for text in seen if word in text]
+
+
+@pytest.mark.parametrize("address", ["ssh://git@x.example/r", "git@x.example:r.git"])
+async def test_ssh_url_is_rejected_without_an_agent(address: str, tmp_path: Path) -> None:
+    with pytest.raises(Unsupported, match="the daemon has no key for"):
+        await clone_source(GitSource(address), tmp_path)

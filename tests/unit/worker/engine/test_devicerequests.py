@@ -1,0 +1,154 @@
+"""Tests CDI and GPU device requests, using CDI files that the tests create."""
+
+import json
+import os
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from common.errors import InvalidArgument, Unsupported
+from common.model.container import DeviceRequest
+from worker.engine.spec.device_requests import check_device_requests, inject_devices
+from worker.host.cdi import discover_cdi_devices
+
+GPUS = {
+    "cdiVersion": "0.6.0",
+    "kind": "nvidia.com/gpu",
+    "containerEdits": {
+        "env": ["DRIVER=1"],
+        "hooks": [{"hookName": "createContainer", "path": "/bin/true", "args": ["true"]}],
+    },
+    "devices": [
+        {
+            "name": "0",
+            "containerEdits": {"deviceNodes": [{"path": "/dev/gpu0", "hostPath": "/dev/null", "permissions": "rw"}]},
+        },
+        {"name": "all", "containerEdits": {"deviceNodes": [{"path": "/dev/gpus", "hostPath": "/dev/zero"}]}},
+    ],
+}
+CAMERA = """
+cdiVersion: 0.5.0
+kind: vendor.com/camera
+devices:
+- name: front
+  containerEdits:
+    env: [CAMERA=front]
+    mounts:
+    - {hostPath: /usr/share, containerPath: /camera, options: [ro, bind]}
+"""
+
+
+@pytest.fixture
+def folders(tmp_path: Path) -> list[str]:
+    (tmp_path / "gpus.json").write_text(json.dumps(GPUS))
+    (tmp_path / "camera.yaml").write_text(CAMERA)
+    (tmp_path / "torn.json").write_text("{")
+    return [str(tmp_path / "none"), str(tmp_path)]
+
+
+def minimal_oci_config() -> dict[str, Any]:
+    linux = {"devices": [], "resources": {"devices": []}}
+    return {"process": {"env": ["CAMERA=none", "A=b"], "user": {"uid": 0, "gid": 0}}, "linux": linux, "mounts": []}
+
+
+def test_cdi_device_is_applied_by_name(folders: list[str]) -> None:
+    made = minimal_oci_config()
+    inject_devices(made, [DeviceRequest(driver="cdi", device_ids=["vendor.com/camera=front"])], folders)
+    assert made["process"]["env"] == ["A=b", "CAMERA=front"]
+    assert made["mounts"] == [
+        {"destination": "/camera", "source": "/usr/share", "type": "bind", "options": ["ro", "bind"]}
+    ]
+
+
+@pytest.mark.parametrize(
+    ("request_", "nodes"),
+    [
+        (DeviceRequest(count=-1, capabilities=[["gpu"]]), ["/dev/gpus"]),
+        (DeviceRequest(count=1, capabilities=[["gpu"]]), ["/dev/gpu0"]),
+        (DeviceRequest(driver="nvidia", device_ids=["0", "all"], capabilities=[["gpu"]]), ["/dev/gpu0", "/dev/gpus"]),
+    ],
+)
+def test_gpu_requests_resolve_to_cdi_devices(folders: list[str], request_: DeviceRequest, nodes: list[str]) -> None:
+    check_device_requests([request_])
+    made = minimal_oci_config()
+    inject_devices(made, [request_], folders)
+    assert [device["path"] for device in made["linux"]["devices"]] == nodes
+    assert len(made["linux"]["resources"]["devices"]) == len(nodes)
+    assert made["hooks"] == {"createContainer": [{"path": "/bin/true", "args": ["true"]}]}  # once for all devices
+
+
+def config_with_edits(tmp_path: Path, **edits: Any) -> dict[str, Any]:
+    """Return the OCI config of a non-root container with one CDI device that specifies `edits`."""
+    devices = [{"name": "x", "containerEdits": edits}]
+    (tmp_path / "x.json").write_text(json.dumps({"cdiVersion": "1.1.0", "kind": "vendor.com/x", "devices": devices}))
+    made = minimal_oci_config()
+    made["process"]["user"] = {"uid": 1000, "gid": 100, "additionalGids": [7]}
+    made["mounts"] = [{"destination": "/x/inner"}, {"destination": "/x/lib"}]
+    inject_devices(made, [DeviceRequest(driver="cdi", device_ids=["vendor.com/x=x"])], [str(tmp_path)])
+    return made
+
+
+@pytest.mark.parametrize("name", ["additionalGids", "additionalGIDs"])
+def test_additional_gids_are_merged(tmp_path: Path, name: str) -> None:
+    assert config_with_edits(tmp_path, **{name: [44, 0, 7]})["process"]["user"]["additionalGids"] == [7, 44]
+
+
+def test_device_nodes(tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "pipe")
+    nodes = [
+        {"path": "/dev/own", "hostPath": "/dev/null"},
+        {"path": "/dev/roots", "hostPath": "/dev/null", "uid": 0, "gid": 5, "fileMode": 0o600, "permissions": "none"},
+        {"path": "/dev/absent", "type": "c", "major": 240, "minor": 3, "permissions": "r"},
+        {"path": "/dev/pipe", "hostPath": str(tmp_path / "pipe")},
+        {"path": "/dev/other-pipe", "type": "p"},
+    ]
+    linux = config_with_edits(tmp_path, deviceNodes=nodes)["linux"]
+    shown = [
+        [made.get(name) for name in ("type", "major", "minor", "fileMode", "uid", "gid")] for made in linux["devices"]
+    ]
+    assert shown[:3] == [["c", 1, 3, 0o666, 1000, 100], ["c", 1, 3, 0o600, 0, 5], ["c", 240, 3, 0o666, 1000, 100]]
+    assert [made["type"] for made in linux["devices"][3:]] == ["p", "p"]
+    assert [(rule["major"], rule["access"]) for rule in linux["resources"]["devices"]] == [(1, "rwm"), (240, "r")]
+
+
+def test_cdi_mounts_replace_same_target_and_do_not_shadow_nested_mounts(tmp_path: Path) -> None:
+    mounts = [{"hostPath": "/usr/lib", "containerPath": "/x/lib/"}, {"hostPath": "/usr", "containerPath": "/x"}]
+    found = config_with_edits(tmp_path, mounts=mounts)["mounts"]
+    assert [(mount["destination"], mount.get("source")) for mount in found] == [
+        ("/x", "/usr"),
+        ("/x/inner", None),
+        ("/x/lib/", "/usr/lib"),
+    ]
+
+
+def test_ignored_cdi_entries_are_reported(tmp_path: Path) -> None:
+    devices = {"kind": "vendor.com/x", "devices": [{"name": "a"}, {"name": "b"}]}
+    (tmp_path / "one.json").write_text(json.dumps(devices))
+    (tmp_path / "two.json").write_text(json.dumps({"kind": "vendor.com/x", "devices": [{"name": "a"}]}))
+    (tmp_path / "three.json").write_text(
+        json.dumps({"kind": "v.com/y", "devices": [{"name": "c", "containerEdits": {"netDevices": [{}]}}]})
+    )
+    hooks = {"hooks": [{"hookName": "atNoon", "path": "/bin/true"}]}
+    (tmp_path / "torn.yaml").write_text(json.dumps({"kind": "v.com/z", "containerEdits": hooks}))
+    found = discover_cdi_devices([str(tmp_path)])
+    assert list(found.devices) == ["vendor.com/x=b", "v.com/y=c"]
+    words = ["devices[0].containerEdits.netDevices", "Invalid enum value 'atNoon'", "one.json and in "]
+    assert all(any(word in note for note in found.notes) for word in words)
+    with pytest.raises(InvalidArgument, match="neither counts"):
+        inject_devices(
+            minimal_oci_config(), [DeviceRequest(driver="cdi", device_ids=["vendor.com/x=a"])], [str(tmp_path)]
+        )
+
+
+def test_unresolvable_device_request_is_rejected(folders: list[str]) -> None:
+    with pytest.raises(InvalidArgument, match=r"unresolvable CDI devices vendor\.com/camera=back"):
+        inject_devices(
+            minimal_oci_config(), [DeviceRequest(driver="cdi", device_ids=["vendor.com/camera=back"])], folders
+        )
+    with pytest.raises(InvalidArgument, match="no CDI file in /none describes a GPU"):
+        inject_devices(minimal_oci_config(), [DeviceRequest(count=-1, capabilities=[["gpu"]])], ["/none"])
+    with pytest.raises(Unsupported, match=r'could not select device driver "" with capabilities: \[\[tpu\]\]'):
+        check_device_requests([DeviceRequest(count=-1, capabilities=[["tpu"]])])
+    with pytest.raises(InvalidArgument, match="invalid CDI device"):
+        check_device_requests([DeviceRequest(driver="cdi", device_ids=["camera"])])

@@ -1,0 +1,34 @@
+"""Tests that a grant is valid for one requester, one blob and one holder, for a limited time."""
+
+from common.auth import grants
+
+KEY = grants.derive_grant_key(b"k" * 32, "holder")
+BLOB, OTHER = b"a" * 32, b"b" * 32
+NOW = 1_700_000_000.5
+
+
+def test_grant_records_whether_private_content_is_authorized() -> None:
+    for proved in (True, False):
+        text = grants.issue_grant(KEY, "asker", BLOB, proved=proved, now=NOW)
+        assert grants.verify_grant(KEY, text, "asker", BLOB, now=NOW) is proved
+
+
+def test_grant_is_invalid_for_another_requester_blob_or_holder() -> None:
+    text = grants.issue_grant(KEY, "asker", BLOB, proved=True, now=NOW)
+    assert grants.verify_grant(KEY, text, "another", BLOB, now=NOW) is None
+    assert grants.verify_grant(KEY, text, "asker", OTHER, now=NOW) is None
+    assert grants.verify_grant(grants.derive_grant_key(b"k" * 32, "another"), text, "asker", BLOB, now=NOW) is None
+    assert grants.verify_grant(b"", text, "asker", BLOB, now=NOW) is None
+
+
+def test_tampered_grant_is_invalid() -> None:
+    text = grants.issue_grant(KEY, "asker", BLOB, proved=False, now=NOW)
+    for wrong in (text.replace(".0.", ".1."), "", "..", "x.1.y", text[:-1], "é" + text):
+        assert grants.verify_grant(KEY, wrong, "asker", BLOB, now=NOW) is None
+
+
+def test_grant_expires() -> None:
+    text = grants.issue_grant(KEY, "asker", BLOB, proved=True, now=NOW)
+    assert grants.verify_grant(KEY, text, "asker", BLOB, now=NOW + grants.GRANT_LIFETIME - 1) is True
+    assert grants.verify_grant(KEY, text, "asker", BLOB, now=NOW + grants.GRANT_LIFETIME + 2) is None
+    assert grants.verify_grant(KEY, text, "asker", BLOB, now=NOW - grants.GRANT_LIFETIME - 2) is None

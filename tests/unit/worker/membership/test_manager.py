@@ -1,0 +1,45 @@
+"""Tests the worker's client for the manager API."""
+
+import asyncio
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from common.errors import Unavailable
+from common.settings import Settings
+from worker.membership.manager_api import ManagerApi
+
+
+async def test_closed_client_returns_defaults_or_raises_unavailable(tmp_path: Path) -> None:
+    membership: Any = SimpleNamespace(manages=True, refusal=lambda: "", client_context=None)
+    async with ManagerApi(Settings(state=tmp_path), membership) as manager:
+        pass
+    assert await manager.get("/shoal/v1/swarm-info", "nothing") == "nothing"
+    with pytest.raises(Unavailable, match="this daemon is stopping"):
+        await manager.call("GET", "/swarm")
+
+
+async def test_get_is_retried_after_a_dropped_connection_but_post_is_not(tmp_path: Path) -> None:
+    """The server drops the first request of each kind. A write must not be applied twice."""
+    asked: list[str] = []
+
+    async def handle_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        asked.append((await reader.readuntil(b"\r\n\r\n")).decode().split()[0])
+        if len(asked) != 1:
+            writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{}")
+        writer.close()
+
+    settings = Settings(state=tmp_path)
+    membership: Any = SimpleNamespace(manages=True, refusal=lambda: "", client_context=None)
+    server = await asyncio.start_unix_server(handle_connection, settings.manager_socket)
+    async with ManagerApi(settings, membership) as manager:
+        assert await manager.call("GET", "/swarm") == b"{}"
+        assert asked == ["GET", "GET"]
+        asked.clear()
+        with pytest.raises(Unavailable, match="does not answer"):
+            await manager.call("POST", "/swarm/update")
+        assert asked == ["POST"]
+    server.close()
+    await server.wait_closed()

@@ -1,0 +1,57 @@
+"""Tests when a node renews its certificate."""
+
+import time
+from datetime import timedelta
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+import common.aio.timeouts
+from common.identity import IdentityFile
+from common.settings import Settings
+from tests.harness.identities import RootIssuer
+from tests.harness.manager import manager
+from tests.harness.serving import background_tasks
+from tests.harness.wait import eventually
+from worker.membership import membership as module
+from worker.membership.membership import MIN_RENEWAL_INTERVAL, Membership
+
+
+@pytest.mark.parametrize(
+    ("life", "least"), [(timedelta(days=90), 86400), (timedelta(seconds=30), MIN_RENEWAL_INTERVAL)]
+)
+def test_backdated_certificate_does_not_cause_a_renewal_loop(tmp_path: Path, life: timedelta, least: float) -> None:
+    """The test certificates are backdated by two days."""
+    nobody: Any = None
+    identity = RootIssuer().identity("node1", life=life)
+    membership = Membership(Settings(root=tmp_path, state=tmp_path), IdentityFile(tmp_path), identity, nobody)
+    left = membership._seconds_until_renewal()
+    assert left is not None
+    assert left >= least
+
+
+async def test_certificate_is_renewed_after_the_clock_jumps_forward(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ahead, looks = 0.0, 0
+
+    def clock() -> float:
+        nonlocal looks
+        looks += 1
+        return time.time() + ahead
+
+    monkeypatch.setattr(module, "time", SimpleNamespace(time=clock))
+    monkeypatch.setattr(common.aio.timeouts, "CLOCK_POLL_INTERVAL", 0.01)
+    child: Any = SimpleNamespace(update=lambda identity: None)
+    (tmp_path / "swarm").mkdir()
+    async with manager() as server:
+        identity = replace(await server.join(), managers=[server.address])
+        node = Membership(Settings(root=tmp_path, state=tmp_path), IdentityFile(tmp_path), identity, child)
+        async with background_tasks(node.run()):
+            await eventually(lambda: looks > 10)
+            assert node.identity.certificate == identity.certificate, "nothing is due yet"
+            ahead = 60 * 86400
+            await eventually(lambda: node.identity.certificate != identity.certificate)

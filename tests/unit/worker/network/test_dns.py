@@ -1,0 +1,256 @@
+"""Tests the DNS wire format and name resolution of the embedded resolver."""
+
+import struct
+from ipaddress import ip_address
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from common.model.service import PortConfig
+from common.protocol.wire import Backend, Peer, ServiceEndpoint
+from worker.network.model.records import Endpoint
+from worker.network.names.dns_names import NameTable, RecordChanges
+from worker.network.resolver import wire as dns_wire
+from worker.network.resolver.names import RecordStore, Zone
+from worker.network.resolver.wire import AAAA, FORMERR, NOTIMP, PTR, A, MalformedQuery, Query
+
+LABEL = st.text("abcdefghijklmnopqrstuvwxyz0123456789-_", min_size=1, max_size=63)
+
+
+def query(name: str, kind: int = A, *, tail: bytes = b"", extra: int = 0, flags: int = 0x0100) -> bytes:
+    labels = b"".join(bytes((len(part),)) + part.encode() for part in name.split(".") if part)
+    return struct.pack(">6H", 7, flags, 1, 0, 0, extra) + labels + b"\0" + struct.pack(">HH", kind, 1) + tail
+
+
+@given(st.lists(LABEL, min_size=1, max_size=3), st.sampled_from([A, AAAA, PTR, 65]))
+def test_query_parsing_round_trips(labels: list[str], kind: int) -> None:
+    parsed = dns_wire.parse_query(query(".".join(labels), kind))
+    assert (parsed.id, parsed.name, parsed.kind) == (7, ".".join(labels), kind)
+
+
+def respond(data: bytes) -> bytes:
+    try:
+        return dns_wire.build_response(dns_wire.parse_query(data), [], ttl=1, udp=True)
+    except MalformedQuery as error:
+        return error.response
+
+
+@given(st.binary(max_size=600))
+def test_arbitrary_bytes_are_answered_or_ignored(data: bytes) -> None:
+    assert respond(data)[:2] in (b"", data[:2])
+
+
+@given(st.binary(max_size=100), st.binary(max_size=100))
+def test_response_matching_never_raises(asked: bytes, answered: bytes) -> None:
+    assert dns_wire.is_response_to(query("a.b") + asked, query("a.b")[:2] + answered) in (True, False)
+
+
+def test_response_packet_gets_no_reply() -> None:
+    with pytest.raises(MalformedQuery) as caught:
+        dns_wire.parse_query(query("a", flags=0x8180))
+    assert caught.value.response == b""
+
+
+@pytest.mark.parametrize(
+    ("data", "code"),
+    [
+        (query("a", flags=0x2800), NOTIMP),
+        (query("a")[:-3], FORMERR),
+        (struct.pack(">6H", 7, 0, 2, 0, 0, 0), FORMERR),
+        (struct.pack(">6H", 7, 0, 1, 0, 0, 0) + b"\xc0\x0c\0\1\0\1", FORMERR),
+        (query("a")[:-2] + b"\0\3", NOTIMP),
+        (query(".".join(["x" * 60] * 5)), FORMERR),
+    ],
+)
+def test_malformed_query_gets_an_error_code(data: bytes, code: int) -> None:
+    with pytest.raises(MalformedQuery) as caught:
+        dns_wire.parse_query(data)
+    assert caught.value.response[3] & 15 == code
+
+
+def test_a_dot_inside_a_label_is_not_two_labels() -> None:
+    data = struct.pack(">6H", 7, 0, 1, 0, 0, 0) + b"\x03a.b\0\0\1\0\1"
+    assert dns_wire.parse_query(data).name == "a\\.b"
+
+
+def test_oversized_udp_response_is_truncated_and_flagged() -> None:
+    plain = dns_wire.parse_query(query("many"))
+    edns = dns_wire.parse_query(query("many", tail=b"\0" + struct.pack(">HHIH", 41, 1232, 0, 0), extra=1))
+    records = [dns_wire.address_record("10.0.0.1")] * 60
+    for asked, limit in ((plain, 512), (edns, 1232)):
+        answer = dns_wire.build_response(asked, records, ttl=1, udp=True)
+        assert len(answer) <= limit
+        assert bool(answer[2] & 2) == (limit == 512)
+    assert not dns_wire.build_response(plain, records, ttl=1, udp=False)[2] & 2
+    assert edns.limit == 1232
+
+
+@pytest.mark.parametrize("address", ["172.17.0.2", "fd00::12:3"])
+def test_reverse_names(address: str) -> None:
+    assert dns_wire.parse_reverse_name(ip_address(address).reverse_pointer) == address
+
+
+@pytest.mark.parametrize("name", ["x.in-addr.arpa", "1.2.3.in-addr.arpa", "999.1.1.1.in-addr.arpa", "web", "ip6.arpa"])
+def test_invalid_reverse_name_yields_no_address(name: str) -> None:
+    assert dns_wire.parse_reverse_name(name) is None
+
+
+def test_response_must_match_query_id_and_name() -> None:
+    asked = query("a.test")
+    good = dns_wire.build_response(dns_wire.parse_query(asked), [], ttl=1, udp=True)
+    assert dns_wire.is_response_to(asked, good)
+    assert not dns_wire.is_response_to(asked, b"\0\0" + good[2:])
+    assert not dns_wire.is_response_to(asked, asked), "a question is no answer"
+    other = dns_wire.build_response(dns_wire.parse_query(query("b.test")), [], ttl=1, udp=True)
+    assert not dns_wire.is_response_to(asked, other)
+
+
+def test_ptr_record_truncates_long_labels() -> None:
+    assert dns_wire.ptr_record("a.net") == (PTR, b"\x01a\x03net\0")
+    assert len(dns_wire.ptr_record("x" * 300)[1]) == 65
+
+
+NET, OTHER = Zone("n1", "net", [("10.0.0.0", 24), ("fd00::", 64)]), Zone("n2", "other")
+
+
+def endpoint(address: str, *names: str, network: str = "n1") -> Endpoint:
+    return Endpoint(
+        network_id=network, endpoint_id="e", interface="eth0", host_interface="v", mac="", ipv4=address,
+        dns_names=list(names),
+    )  # fmt: skip
+
+
+class SyncedNames:
+    """A resolver's name table that applies incremental updates and checks them against a full resync."""
+
+    def __init__(self) -> None:
+        self.table, self._names = NameTable(), RecordStore()
+
+    @property
+    def names(self) -> RecordStore:
+        self._hear(self._names, self.table.pop_changes())
+        anew = RecordStore()
+        anew.begin_replace()
+        self._hear(anew, self.table.pop_full_state())
+        anew.commit_replace()
+        for network, kinds in anew._networks.items():
+            for kind, values in kinds.items():
+                assert self._names._networks[network][kind] == values
+        return self._names
+
+    def _hear(self, names: RecordStore, told: RecordChanges) -> None:
+        for network, kinds in told.items():
+            for kind, changed in kinds.items():
+                names.apply_changes(network, kind, changed)
+
+
+def test_names_track_added_and_removed_endpoints() -> None:
+    known = SyncedNames()
+    one, two = endpoint("10.0.0.2/24", "one", "shared"), endpoint("10.0.0.3/24", "two", "shared")
+    known.table.add("c1", one)
+    known.table.add("c2", two)
+    assert known.names.resolve("shared", [NET]) == ["10.0.0.2", "10.0.0.3"]
+    assert known.names.resolve("one.net", [NET]) == ["10.0.0.2"]
+    assert known.names.resolve("one.other", [NET, OTHER]) is None
+    assert known.names.resolve("one", [OTHER]) is None
+    assert known.names.reverse_lookup("10.0.0.3", [NET]) == "two.net"
+    known.table.remove("c1", one)
+    known.table.remove("c1", one)
+    assert known.names.resolve("shared", [NET]) == ["10.0.0.3"]
+    assert known.names.resolve("one", [NET]) is None
+    assert known.names.reverse_lookup("10.0.0.2", [NET]) is None
+
+
+def web_endpoint(*backends: Backend, **more: object) -> ServiceEndpoint:
+    return ServiceEndpoint(service_id="s", service_name="Web", network_id="n1", backends=[*backends], **more)  # type: ignore[arg-type]
+
+
+BACKENDS = (
+    Backend(task_id="t1", slot=1, container_name="web.1.t1", address="10.0.0.5", address6="fd00::5", aliases=["first"]),
+    Backend(task_id="t2", slot=2, address="10.0.0.6", ready=False),
+)
+
+
+def test_service_names() -> None:
+    known = SyncedNames()
+    known.table.set_services([web_endpoint(*BACKENDS, vip="10.0.0.2", aliases=["www"])])
+    both = ["10.0.0.5", "fd00::5"]
+    expected = {
+        "web": ["10.0.0.2"], "www": ["10.0.0.2"], "tasks.web": both, "1.web": both, "1.www": both, "web.1.t1": both, "first": both,
+        "web.net": ["10.0.0.2"],
+    }  # fmt: skip
+    for name, addresses in expected.items():
+        assert known.names.resolve(name, [NET]) == addresses, name
+    assert known.names.resolve("2.web", [NET]) is None
+    assert known.names.is_vip("10.0.0.2", [NET])
+    assert known.names.task_addresses("www", [NET]) == both
+    owners = {"10.0.0.2": "Web.net", "10.0.0.5": "web.1.t1.net", "fd00::5": "web.1.t1.net", "10.0.0.6": "2.Web.net"}
+    assert {address: known.names.reverse_lookup(address, [NET]) for address in owners} == owners
+    known.table.set_services([])
+    assert known.names.resolve("web", [NET]) is None
+    assert not known.names.is_vip("10.0.0.2", [NET])
+
+
+def test_task_names_resolve_before_the_task_is_ready() -> None:
+    """The slot name resolves to a starting task only if no other task in that slot is ready."""
+    known = SyncedNames()
+    starting = Backend(task_id="t2", slot=2, container_name="web.2.t2", address="10.0.0.6", ready=False, started=True)
+    follower = Backend(task_id="t3", slot=1, container_name="web.1.t3", address="10.0.0.7", ready=False, started=True)
+    known.table.set_services([web_endpoint(*BACKENDS[:1], starting, follower)])
+    assert known.names.resolve("2.web", [NET]) == known.names.resolve("web.2.t2", [NET]) == ["10.0.0.6"]
+    assert known.names.resolve("1.web", [NET]) == known.names.resolve("tasks.web", [NET]) == ["10.0.0.5", "fd00::5"]
+
+
+def test_srv_records_resolve_by_port_name_and_number() -> None:
+    known = SyncedNames()
+    known.table.set_services(
+        [web_endpoint(*BACKENDS, exposed=[PortConfig(name="http", protocol="tcp", target_port=80)])]
+    )
+    for name in ("_http._tcp.web", "_80._tcp.web", "_http._tcp.web.net"):
+        assert known.names.srv_targets(name, [NET]) == [(80, "web.1.t1.net")], name
+    assert known.names.srv_targets("_http._udp.web", [NET]) is None
+
+
+@pytest.mark.parametrize("name", ["tasks.web", "tasks.nobody", "3.web", "_x._tcp.web", "tasks.web.net"])
+def test_service_only_names_are_not_forwarded_upstream(name: str) -> None:
+    known = SyncedNames()
+    known.table.set_services([web_endpoint()])
+    assert known.names.is_reserved_name(name, [NET])
+
+
+@pytest.mark.parametrize("name", ["nobody", "3.nobody", "example.test", "tasks.example.test", "other.net", "cash.app"])
+def test_other_names_may_be_forwarded_upstream(name: str) -> None:
+    known = SyncedNames()
+    known.table.set_services([web_endpoint()])
+    assert not known.names.is_reserved_name(name, [NET])
+
+
+def test_addresses_of_a_network_are_known_by_its_subnets() -> None:
+    for address in ("10.0.0.0", "10.0.0.255", "fd00::1:2"):
+        assert RecordStore().is_in_subnets(address, [NET]), address
+    for address in ("10.0.1.0", "9.255.255.255", "fd01::1"):
+        assert not RecordStore().is_in_subnets(address, [NET]), address
+
+
+def test_attached_containers_on_other_nodes_resolve() -> None:
+    known = SyncedNames()
+    guest = Peer(network_id="n1", node_id="x", host="h", addresses=["10.0.0.9"], names=["Guest", "alias"])
+    known.table.set_remote_containers([guest, Peer(network_id="n1", node_id="x", host="h", addresses=["10.0.0.8"])])
+    known.table.add("c1", endpoint("10.0.0.2/24", "alias"))
+    assert known.names.resolve("guest", [NET]) == ["10.0.0.9"]
+    assert known.names.resolve("alias", [NET]) == ["10.0.0.2", "10.0.0.9"]
+    assert known.names.reverse_lookup("10.0.0.9", [NET]) == "Guest.net"
+    known.table.set_remote_containers([])
+    assert known.names.resolve("guest", [NET]) is None
+    assert known.names.resolve("alias", [NET]) == ["10.0.0.2"]
+
+
+def test_a_service_without_ready_tasks_is_known_but_empty() -> None:
+    known = SyncedNames()
+    known.table.set_services([ServiceEndpoint(service_id="s", service_name="web", network_id="n1")])
+    assert known.names.resolve("web", [NET]) == []
+
+
+def test_query_defaults() -> None:
+    assert Query(1, 0, "a", A, b"").limit == dns_wire.UDP_LIMIT

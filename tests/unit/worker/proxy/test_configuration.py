@@ -1,0 +1,134 @@
+"""Tests the generated HAProxy configuration, including that user input cannot inject directives."""
+
+import tempfile
+from pathlib import Path
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from common.model import WebRoute
+from common.protocol.wire import WebSettings
+from tests.harness.haproxy import haproxy_config_errors
+from worker.proxy.configuration import config_fingerprint, drop_rejected_raw_lines, render_files
+from worker.proxy.plan import ProxyPlan
+from worker.proxy.sites import ServicePool, Site
+from worker.proxy.slots import ServerSlot
+
+SHOP = Site("shop.example.com", (ServicePool("s1", WebRoute(host="shop.example.com", also=["www.example.com"])),))
+
+
+def plan(*sites: Site, **more: object) -> ProxyPlan:
+    made = {"servers": {site.name: ["s1.0", "s1.1"] for site in sites}, "plain": 1, "secure": 1}
+    return ProxyPlan(sites=sites, **{**made, **more})  # type: ignore[arg-type]
+
+
+def test_generated_files_match_the_expected_output() -> None:
+    made = render_files(plan(SHOP, sources=("10.0.0.3",)), {("shop.example.com", "s1.0"): ServerSlot("10.0.0.5:80")})
+    texts = {name: data.decode() for name, data in made.items()}
+    assert texts.pop("haproxy.cfg") == (Path(__file__).with_name("shop.cfg")).read_text()
+    assert texts == {
+        "routes": "www.example.com/ https://shop.example.com\nshop.example.com/ shop.example.com\n",
+        "through": "",
+        "certificates/list": "certificates/shop.example.com.pem shop.example.com\n"
+        "certificates/www.example.com.pem www.example.com\n",
+        "trusted": "",
+        "backends": '{"shop.example.com":"shop.example.com"}',
+    }
+
+
+def test_shape_changes_only_when_haproxy_needs_a_reload() -> None:
+    other = Site(
+        "spare.0", (ServicePool("s1", WebRoute(host="other.example.com", path="/x", also=["www.other.example.com"])),)
+    )
+    compressed, sticky = (
+        Site("spare.1", (ServicePool("s1", WebRoute(host="own.example.com", **{setting: True})),))  # type: ignore[arg-type]
+        for setting in ("compress", "sticky")
+    )
+    page = WebSettings(pages={"p1": b"one"})
+    assert (
+        config_fingerprint(plan())
+        == config_fingerprint(plan(SHOP))
+        == config_fingerprint(plan(SHOP, other))
+        == config_fingerprint(plan(SHOP, servers={}))
+    )
+    assert config_fingerprint(plan(compressed)) == config_fingerprint(plan(compressed, servers={})), (
+        "servers come by themselves"
+    )
+    assert config_fingerprint(plan(sticky)) != config_fingerprint(plan(sticky, servers={})), "but not with cookies"
+    others = [
+        plan(SHOP, settings=page),
+        plan(SHOP, plain=2),
+        plan(SHOP, sources=("10.0.0.3",)),
+        plan(compressed),
+        plan(sticky),
+    ]
+    assert len({config_fingerprint(one) for one in (plan(), *others)}) == 1 + len(others)
+
+
+def test_access_logging_adds_only_the_log_directives(tmp_path: Path) -> None:
+    quiet, told = (render_files(plan(SHOP, logged=logged), {})["haproxy.cfg"].decode() for logged in (False, True))
+    more = [line.strip() for line in told.splitlines() if line not in quiet.splitlines()]
+    assert more == [
+        'log "fd@${LOG}" len 4000 format raw local0',
+        "log-format '%[date(0,ms)] %ci %ST %B %Ta %b %s %si %[var(txn.told_method)] %[var(txn.told_host)] %[var(txn.told_path)]'",
+        "option dontlognull",
+        "http-request set-var(txn.told_method) 'method,bytes(0,30),base64'",
+        "http-request set-var(txn.told_host) 'var(txn.host),bytes(0,255),base64'",
+        "http-request set-var(txn.told_path) 'path,field(1,#),bytes(0,2000),base64'",
+    ]
+    assert haproxy_config_errors(plan(SHOP, logged=True), {}, tmp_path) == ""
+
+
+def test_config_error_is_attributed_to_the_route_with_raw_lines() -> None:
+    address = WebRoute(host="raw.example.com", path="/x", raw=["no such thing"])
+    both = plan(SHOP, Site("raw", (ServicePool("s1", address),)))
+    config = render_files(both, {})["haproxy.cfg"]
+    line = config.decode().splitlines().index("  no such thing") + 1
+    for refusal in (f"config : parsing [haproxy.cfg:{line}] : unknown keyword", "config : backend 'raw' : no such"):
+        bare, at = drop_rejected_raw_lines(both, config, refusal)
+        assert (at, [site.address.raw for site in bare.sites]) == ("raw.example.com/x", [[], []])
+    assert drop_rejected_raw_lines(both, config, "config : parsing [haproxy.cfg:3] : unknown") == (both, "")
+
+
+_TEXT = st.text(st.characters(exclude_categories=["Cs"]), max_size=30)
+_HEADER_NAMES = st.text("!#$%&'*+.^_`|~09AZaz-", min_size=1, max_size=10)
+_HEADERS = st.dictionaries(_HEADER_NAMES, _TEXT, max_size=3)
+_ROUTES = st.builds(
+    WebRoute,
+    host=st.sampled_from(["shop.example.com", "*.example.com"]),
+    path=_TEXT.map(lambda text: f"/{text}"),
+    strip=st.booleans(),
+    headers=_HEADERS,
+    request_headers=_HEADERS,
+    redirect=_TEXT.map(lambda text: f"https://example.com/{text}"),
+    login=_TEXT.map(lambda text: f"https://example.com/{text}"),
+    accounts=st.just("a1"),
+    errors=st.just({"503": "p1"}),
+    sticky=st.booleans(),
+)
+
+
+@settings(max_examples=15, deadline=None)
+@given(st.lists(_ROUTES, min_size=1, max_size=8, unique_by=lambda address: address.at), _TEXT, _TEXT)
+def test_user_input_cannot_inject_directives(addresses: list[WebRoute], account: str, page: str) -> None:
+    """HAProxy accepts the configuration, and every line starts with a known keyword."""
+    told = WebSettings(accounts={"a1": f"{account}:{page}\n".encode()}, pages={"p1": page.encode()}, thumbprint=account)
+    sites = [
+        Site(f"site{number}", (ServicePool("s1", address, number % 2 == 1),))
+        for number, address in enumerate(addresses)
+    ]
+    wanted = plan(*sites, settings=told)
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
+        assert haproxy_config_errors(wanted, {}, Path(folder)) == ""
+    config = render_files(wanted, {})["haproxy.cfg"].decode()
+    words = {line.split(maxsplit=1)[0] for line in config.split("\n") if line and not line.startswith("#")}
+    assert words <= _KNOWN_KEYWORDS
+
+
+_KNOWN_KEYWORDS = {
+    *("global", "defaults", "frontend", "backend", "userlist", "user", "mode", "option", "timeout", "retries", "retry-on", "bind"),
+    *("expose-experimental-directives", "stats", "chroot", "uid", "gid", "maxconn", "tune.bufsize", "lua-load"),
+    *("ssl-default-bind-options", "ssl-default-bind-ciphers", "acl", "http-request", "http-response", "http-after-response"),
+    *("http-error", "use_backend", "default_backend", "stick-table", "server", "cookie", "dynamic-cookie-key"),
+    *("tcp-request", "http-reuse", "no", "use-server"),
+}  # fmt: skip

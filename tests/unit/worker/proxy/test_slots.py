@@ -1,0 +1,56 @@
+"""Tests assigning tasks to HAProxy server slots, and the runtime commands that apply changes."""
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from worker.proxy.sites import TaskWeights
+from worker.proxy.slots import FREE_SLOT, MIN_SLOTS, ServerSlot, assign_slots, slot_update_commands
+
+SITE = "shop.example.com"
+WEIGHTED_ADDRESSES = st.dictionaries(
+    st.sampled_from([f"10.0.0.{number}:80" for number in range(20)]), st.integers(1, 256)
+)
+
+
+def tasks(*places: str) -> TaskWeights:
+    return {(SITE, "s1"): dict.fromkeys(places, 1)}
+
+
+def test_tasks_keep_their_slots_and_new_ones_get_the_longest_free() -> None:
+    first = assign_slots(tasks("a:1", "b:1"), {})
+    assert {name: server.place for (_, name), server in first.items()} == {
+        "s1.0": "a:1",
+        "s1.1": "b:1",
+        "s1.2": "",
+        "s1.3": "",
+    }
+    second = assign_slots(tasks("b:1", "c:1"), first)
+    assert (second[SITE, "s1.0"], second[SITE, "s1.1"], second[SITE, "s1.2"]) == (
+        FREE_SLOT,
+        ServerSlot("b:1"),
+        ServerSlot("c:1"),
+    )
+    third = assign_slots(tasks("b:1", "c:1", "d:1"), second)
+    assert third[SITE, "s1.3"] == ServerSlot("d:1")
+    assert [*slot_update_commands(first, second)] == [
+        f"set server {SITE}/s1.2 addr c port 1",
+        f"set server {SITE}/s1.2 weight 1",
+        f"set server {SITE}/s1.2 state ready",
+        f"set server {SITE}/s1.0 state maint",
+    ]
+
+
+def test_removed_service_has_its_servers_put_in_maintenance() -> None:
+    first = assign_slots(tasks("a:1"), {})
+    assert [*slot_update_commands(first, assign_slots({}, first))] == [f"set server {SITE}/s1.0 state maint"]
+
+
+@given(st.lists(WEIGHTED_ADDRESSES, min_size=1, max_size=8))
+def test_each_task_has_exactly_one_slot_after_any_changes(turns: list[dict[str, int]]) -> None:
+    servers = {}
+    for wanted in turns:
+        before, servers = servers, assign_slots({(SITE, "s1"): wanted}, servers)
+        assert {server.place: server.weight for server in servers.values() if server.place} == wanted
+        assert len(servers) >= max(MIN_SLOTS, len(wanted))
+        same = {key for key, server in before.items() if server.place in wanted and server.place}
+        assert len(servers) < len(before) or all(servers[key].place == before[key].place for key in same)

@@ -1,0 +1,209 @@
+"""Tests scheduled backups in virtual time against a fake repository: which volumes are backed up, when, and how failures are retried."""
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from datetime import UTC, datetime
+from itertools import pairwise
+from pathlib import Path
+from typing import Any, cast
+
+from common.errors import Conflict, Unavailable
+from common.model import BackupPlan, Target, VolumeHome, VolumeHomeSpec
+from tests.harness.virtual_time import VirtualTimeLoop, run
+from worker.storage.backups.operations import BackupOperations, BackupSnapshot
+from worker.storage.backups.retention import MAX_LOCK_RETRIES
+from worker.storage.backups.scheduler import BackupScheduler
+from worker.storage.backups.targets import TargetStore
+
+HOUR = 3600.0
+START = 1_800_000_000.0
+OFFSITE = {"offsite": Target(name="offsite", repository="s3:there", key="k")}
+
+
+class FakeRepository:
+    """Records the volume name and the hour of each backup in `saved`."""
+
+    tag = "cluster-1"
+
+    def __init__(self, folder: Path, clock: Callable[[], float]) -> None:
+        self.targets = TargetStore(folder)
+        self.saved: list[tuple[str, float]] = []
+        self.thinned: list[tuple[str, Mapping[str, int]]] = []
+        self.tidied = 0
+        self.broken = False
+        self.busy = 0
+        self.meanwhile: Callable[[], None] = lambda: None
+        self.clock = clock
+
+    async def begin(self, target: Target) -> None:
+        assert target.key
+
+    async def snapshots(self, place: str, name: str) -> Sequence[BackupSnapshot]:
+        return [
+            BackupSnapshot(
+                id="", volume=name, node="old", time=datetime.fromtimestamp(START + hour * HOUR, UTC), tags=[self.tag]
+            )
+            for volume, hour in self.saved
+            if volume == name
+        ]
+
+    async def back_up(
+        self, name: str, place: str, key: str = "", tag: str = ""
+    ) -> AsyncGenerator[dict[str, Any], None]:
+        assert (place, tag) == ("offsite", self.tag)
+        if self.broken:
+            raise Unavailable("the line is cut")
+        self.meanwhile()
+        self.saved.append((name, round((self.clock() - START) / HOUR, 2)))
+        yield {"aux": {"Size": 7}}
+
+    async def thin_out(self, name: str, place: str, keep: Mapping[str, int]) -> None:
+        if self.busy:
+            self.busy -= 1
+            raise Conflict("another node uses the repository")
+        self.thinned.append((name, keep))
+
+    async def tidy_up(self, place: str) -> None:
+        self.tidied += 1
+
+
+def make_placement(name: str, node: str = "n1", *, hours: int = 6, **fields: Any) -> VolumeHome:
+    plan = BackupPlan(to="offsite", every=hours * 3600 * 10**9, keep={"daily": 7})
+    return VolumeHome(id=name, spec=VolumeHomeSpec(name=name, backup=plan), node_id=node, **fields)
+
+
+def run_scenario(
+    folder: Path,
+    work: Callable[
+        [FakeRepository, Callable[[], BackupScheduler], Callable[[float], Awaitable[None]]], Awaitable[None]
+    ],
+) -> None:
+    """Run `work` in virtual time, passing it a repository, a function that starts or restarts the scheduler, and one that sleeps
+    for hours.
+    """
+
+    async def main(loop: VirtualTimeLoop) -> None:
+        def clock() -> float:
+            return START + loop.time()
+
+        repository = FakeRepository(folder, clock)
+        running: list[asyncio.Task[None]] = []
+
+        def start() -> BackupScheduler:
+            for task in running:
+                task.cancel()
+            here = {"data": 1, "other": 1, "cache": 1, "old": 1}
+            plans = BackupScheduler(cast(BackupOperations, repository), folder, lambda: "n1", lambda: here, clock)
+            running.append(asyncio.create_task(plans.run()))
+            return plans
+
+        await work(repository, start, lambda hours: asyncio.sleep(hours * HOUR))
+        running[-1].cancel()
+
+    run(main)
+
+
+def test_backups_stay_on_schedule_across_daemon_restarts(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
+    ) -> None:
+        homes = {
+            one.id: one
+            for one in (
+                make_placement("data"),
+                make_placement("other", "n2"),
+                make_placement("gone"),
+                make_placement("cache", closed=True),
+                make_placement("old", number=2),
+            )
+        }
+        start().set_desired(homes, OFFSITE)
+        await hours(1)
+        assert repository.saved == [("data", 0.0)]
+        for _ in range(40):
+            start().set_desired(homes, OFFSITE)
+            await hours(1)
+        times = [at for _, at in repository.saved]
+        assert 6 <= len(times) <= 8
+        assert {round(later - before) for before, later in pairwise(times[1:])} == {6}
+        assert repository.thinned[0] == ("data", {"daily": 7})
+
+    run_scenario(tmp_path, scenario)
+
+
+def test_failing_backup_backs_off_and_reports_the_error(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
+    ) -> None:
+        repository.broken = True
+        plans = start()
+        plans.set_desired({"data": make_placement("data")}, OFFSITE)
+        await hours(5)
+        saved = plans.active_plans()["data"].saved
+        assert (saved.failures in range(8, 12), saved.trouble, saved.began) == (True, "the line is cut", 0.0)
+        repository.broken = False
+        await hours(1.1)
+        saved = plans.active_plans()["data"].saved
+        assert (saved.failures, saved.trouble, saved.size, len(repository.saved)) == (0, "", 7, 1)
+
+    run_scenario(tmp_path, scenario)
+
+
+def test_volume_moved_from_another_node_keeps_its_backup_schedule(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
+    ) -> None:
+        repository.saved = [("data", -1.0)]
+        start().set_desired({"data": make_placement("data", hours=24)}, OFFSITE)
+        await hours(10)
+        assert len(repository.saved) == 1
+        await hours(30)
+        assert len(repository.saved) == 2
+
+    run_scenario(tmp_path, scenario)
+
+
+def test_retention_is_retried_until_repository_is_unlocked(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
+    ) -> None:
+        repository.busy = MAX_LOCK_RETRIES
+        plans = start()
+        plans.set_desired({"data": make_placement("data")}, OFFSITE)
+        await hours(1)
+        assert (len(repository.saved), len(repository.thinned), repository.tidied) == (1, 1, 1)
+        await hours(30)
+        assert repository.tidied == 2
+
+    run_scenario(tmp_path, scenario)
+
+
+def test_missing_target_or_missing_key_is_reported(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
+    ) -> None:
+        plans = start()
+        plans.set_desired({"data": make_placement("data")}, {})
+        await hours(0.1)
+        assert "no target is named 'offsite'" in plans.active_plans()["data"].saved.trouble
+        plans.set_desired({"data": make_placement("data")}, {"offsite": Target(name="offsite", repository="/mnt/b")})
+        await hours(1)
+        assert "shoal volume target add" in plans.active_plans()["data"].saved.trouble
+
+    run_scenario(tmp_path, scenario)
+
+
+def test_plan_can_change_during_a_backup(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
+    ) -> None:
+        plans = start()
+        repository.meanwhile = lambda: plans.set_desired({}, {})
+        plans.set_desired({"data": make_placement("data")}, OFFSITE)
+        await hours(1)
+        repository.meanwhile = lambda: None
+        plans.set_desired({"data": make_placement("data")}, OFFSITE)
+        await hours(12)
+        assert len(repository.saved) > 1
+
+    run_scenario(tmp_path, scenario)

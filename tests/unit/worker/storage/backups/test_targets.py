@@ -1,0 +1,100 @@
+"""Tests backup targets: their names and keys, and which snapshot a restore selects."""
+
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable
+from common.model import Target
+from worker.storage.backups.operations import BackupSnapshot, select_snapshot
+from worker.storage.backups.restic import translate_restic_error
+from worker.storage.backups.subprocesses import require_tools
+from worker.storage.backups.targets import TargetStore
+
+
+def test_named_target_inherits_key_of_known_repository(tmp_path: Path) -> None:
+    targets = TargetStore(tmp_path / "backups")
+    targets.save(Target(name="/mnt/b", repository="/mnt/b", key="k", begun=True))
+    targets.add(Target(name="disk", repository="/mnt/b", environment={"A": "b"}))
+    kept = Target(name="disk", repository="/mnt/b", environment={"A": "b"}, key="k", begun=True)
+    assert targets.list() == [kept]
+    assert targets.find("disk") == targets.find("/mnt/b") == kept
+    assert (tmp_path / "backups/targets.json").stat().st_mode & 0o777 == 0o600
+    with pytest.raises(Conflict):
+        targets.add(Target(name="disk", repository="/mnt/c"))
+    targets.remove("disk")
+    with pytest.raises(NotFound):
+        targets.find("disk")
+
+
+def test_missing_restic_and_rsync_are_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(Unavailable, match="lacks restic and rsync, which backups of volumes need: install"):
+        require_tools("restic", "rsync")
+
+
+@pytest.mark.parametrize("place", ["./here/b", "/volumes/b", "s3:", "-x:y"])
+def test_invalid_repository_locations_are_rejected(tmp_path: Path, place: str) -> None:
+    with pytest.raises(InvalidArgument):
+        TargetStore(tmp_path).add(Target(name="a", repository=place))
+
+
+def test_secrets_of_cluster_targets_are_not_written_to_disk(tmp_path: Path) -> None:
+    targets = TargetStore(tmp_path / "backups")
+    offsite = Target(name="offsite", repository="rest:http://me:hush@nas/", environment={"A": "hush"}, key="hush")
+    targets.assigned = {"offsite": offsite}
+    found = targets.find("offsite")
+    assert (found.key, found.shared, found.begun) == ("hush", True, False)
+    targets.save(replace(found, begun=True))
+    assert targets.find("offsite").begun
+    assert all(b"hush" not in file.read_bytes() for file in (tmp_path / "backups").iterdir())
+    targets.assigned = {}
+    with pytest.raises(NotFound):
+        targets.find("offsite")
+
+
+def snapshot(node: str, hour: int, *tags: str) -> BackupSnapshot:
+    time = datetime(2026, 5, 1, hour, tzinfo=UTC)
+    return BackupSnapshot(id=f"{node}{hour}", volume="data", node=node, time=time, tags=[*tags])
+
+
+@pytest.mark.parametrize(
+    ("own", "node", "hour", "id"),
+    [("a", "", None, "a3"), ("a", "b", None, "b4"), ("a", "", 2, "a1"), ("c", "a", 2, "a1")],
+)
+def test_restore_selects_newest_matching_snapshot(own: str, node: str, hour: int | None, id: str) -> None:
+    found = [snapshot("a", 1), snapshot("b", 2), snapshot("a", 3), snapshot("b", 4)]
+    latest = None if hour is None else datetime(2026, 5, 1, hour, tzinfo=UTC)
+    assert select_snapshot(found, "data", own=[own, "cluster-1"], node=node, latest=latest).id == id
+
+
+def test_scheduled_backups_from_different_primaries_form_one_series() -> None:
+    found = [snapshot("a", 1), snapshot("a", 2, "cluster-1"), snapshot("b", 3, "cluster-1"), snapshot("c", 4)]
+    assert select_snapshot(found, "data", own=["a", "cluster-1"], node="", latest=None).id == "b3"
+    assert select_snapshot(found[1:3], "data", own=["new", "cluster-2"], node="", latest=None).id == "b3"
+
+
+def test_restore_fails_if_node_is_ambiguous_or_no_snapshot_is_old_enough() -> None:
+    with pytest.raises(Conflict, match="--node: a, b"):
+        select_snapshot([snapshot("a", 1), snapshot("b", 2)], "data", own=["c"], node="", latest=None)
+    with pytest.raises(NotFound, match="the first is of 2026-05-01T01:00:00Z"):
+        select_snapshot([snapshot("a", 1)], "data", own=["a"], node="", latest=datetime(2026, 4, 1, tzinfo=UTC))
+
+
+@pytest.mark.parametrize(
+    ("code", "complaint", "kind"),
+    [
+        (1, "Fatal: wrong password or no key found", Forbidden),
+        (12, "Fatal: something new", Forbidden),
+        (10, "Fatal: repository does not exist", NotFound),
+        (1, "unable to open config file\nIs there a repository at the following location?\n/b", NotFound),
+        (11, "", Conflict),
+        (1, "Fatal: all else", ShoalError),
+    ],
+)
+def test_restic_failures_map_to_error_types(code: int, complaint: str, kind: type[ShoalError]) -> None:
+    error = translate_restic_error(code, complaint, "/b")
+    assert type(error) is kind
+    assert "/b" in error.message

@@ -1,0 +1,85 @@
+"""Tests the backup schedule: no run is repeated or skipped, and failures cause a backoff."""
+
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from common.model import BackupPlan
+from tests.unit.worker.storage.backups.test_targets import snapshot
+from worker.storage.backups.retention import elect_pruner
+from worker.storage.backups.scheduler import ActivePlan
+from worker.storage.backups.status import backup_findings
+from worker.storage.backups.timing import (
+    DEFAULT_INTERVAL,
+    MAX_RETRY_DELAY,
+    MIN_RETRY_DELAY,
+    BackupStatus,
+    backup_interval,
+    is_overdue,
+    next_backup_time,
+)
+
+HOUR = 3600.0
+PLAN = BackupPlan(to="offsite", every=6 * 3600 * 10**9)
+NOW = 1_800_000_000.0
+
+
+@given(st.floats(0, 30 * DEFAULT_INTERVAL), st.text(max_size=20), st.integers(60, 3 * 86400))
+def test_due_times_follow_a_fixed_period(after: float, name: str, every: int) -> None:
+    plan = BackupPlan(to="offsite", every=every * 10**9)
+    began = NOW + after
+    next = next_backup_time(plan, name, BackupStatus(target="offsite", since=0.0, began=began))
+    assert every / 2 - 1 <= next - began <= every * 3 / 2 + 1
+    late = next_backup_time(plan, name, BackupStatus(target="offsite", since=0.0, began=next + 0.01))
+    assert abs(late - next - every) < 1
+
+
+def test_first_backup_is_immediate_and_later_ones_are_staggered() -> None:
+    assert next_backup_time(PLAN, "data", BackupStatus(target="offsite", since=NOW)) == NOW
+    times = {
+        next_backup_time(PLAN, f"data{n}", BackupStatus(target="offsite", since=0.0, began=NOW)) for n in range(50)
+    }
+    assert len(times) > 40
+
+
+def test_retries_back_off_exponentially() -> None:
+    failed = [BackupStatus(target="offsite", since=0.0, tried=NOW, failures=count) for count in (1, 2, 3, 20)]
+    assert [next_backup_time(PLAN, "data", one) - NOW for one in failed] == [
+        MIN_RETRY_DELAY,
+        2 * MIN_RETRY_DELAY,
+        4 * MIN_RETRY_DELAY,
+        MAX_RETRY_DELAY,
+    ]
+
+
+def test_backup_is_overdue_after_two_periods() -> None:
+    saved = BackupStatus(target="offsite", since=0.0, began=NOW)
+    assert [is_overdue(PLAN, saved, NOW + hours * HOUR) for hours in (6, 11, 13)] == [False, False, True]
+    assert is_overdue(PLAN, BackupStatus(target="offsite", since=NOW), NOW + 13 * HOUR)
+    assert backup_interval(BackupPlan(to="offsite")) == DEFAULT_INTERVAL
+
+
+def test_doctor_reports_overdue_and_failing_backups() -> None:
+    def finding_texts(**saved: Any) -> list[str]:
+        followed = {"data": ActivePlan(PLAN, BackupStatus(target="offsite", since=NOW, **saved))}
+        return [found.text for found in backup_findings(followed, NOW + 13 * HOUR)]
+
+    assert finding_texts(began=NOW + 12 * HOUR) == []
+    assert finding_texts(began=NOW + 12 * HOUR, failures=1, trouble="cut") == []
+    assert finding_texts(began=NOW + 12 * HOUR, failures=3, trouble="cut") == [
+        "backups of volume data to offsite have trouble: cut"
+    ]
+    assert finding_texts(began=NOW, trouble="cut") == [
+        "volume data was last saved on 2027-01-15 at 08:00 UTC, though it is to be every 6 hours: cut"
+    ]
+    assert finding_texts()[0].startswith("volume data was never saved")
+
+
+def test_one_recently_active_node_maintains_the_repository() -> None:
+    found = [snapshot("c", 1), snapshot("b", 2), snapshot("a", 3)]
+    now = datetime(2026, 5, 1, 4, tzinfo=UTC)
+    assert elect_pruner(found, now) == "a"
+    assert elect_pruner(found[:2], now) == "b"
+    assert elect_pruner(found, now + timedelta(days=8)) == ""

@@ -1,0 +1,154 @@
+"""Tests the daemon's part of fencing: which deadlines it gives the watchdog, and which tasks it allows to start."""
+
+import asyncio
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from common.errors import Unavailable
+from common.model.container import ContainerConfig
+from common.settings import Settings
+from tests.unit.worker.storage.fencing.test_deadlines import make_volume_placement
+from worker.engine.container.container import TASK_LABEL, Container
+from worker.engine.container.record import MountPoint
+from worker.host.node import Engine
+from worker.storage.fencing import deadline_file, lease
+from worker.storage.fencing.lease import VolumeLease
+
+
+def fake_container(id: str, *volumes: str, rw: bool = True, task: bool = True, **more: Any) -> Container:
+    mounts = [MountPoint(type="volume", destination="/data", name=name, rw=rw) for name in volumes]
+    known = {
+        "id": id,
+        "labels": {TASK_LABEL: id} if task else {},
+        "record": SimpleNamespace(mounts=mounts),
+        "config": ContainerConfig(stop_signal="SIGINT", stop_timeout=20),
+        "bundle": Path("/run") / id,
+        "removing": False,
+        "over": False,
+        "goes_on": True,
+    }
+    return cast(Container, SimpleNamespace(**{**known, **more}))
+
+
+class LeaseHarness:
+    def __init__(self, folder: Path) -> None:
+        self.now = 1000.0
+        self.folder = folder / "lease"
+        self.containers: list[Container] = []
+        settings = Settings(state=folder, cgroup_parent="/test")
+        self.killed: list[str] = []
+        containers = SimpleNamespace(list=lambda: self.containers, kill=self._kill)
+        self._engine = cast(Engine, SimpleNamespace(settings=settings, containers=containers))
+        self.lease = self.start()
+
+    async def _kill(self, id: str) -> None:
+        self.killed.append(id)
+
+    def start(self) -> VolumeLease:
+        started = VolumeLease(self._engine, lambda: "a", lambda: self.now)
+        started.set_desired([make_volume_placement(), make_volume_placement("cache", copies=())])
+        return started
+
+    def told(self) -> dict[str, tuple[float, float, float]]:
+        """Return the deadline file as container → (lease start, seconds until stop signal, seconds until kill)."""
+        return {
+            Path(term.group).name: (since, term.stop, term.end)
+            for since, term in deadline_file.read_deadlines(self.folder)
+        }
+
+
+@pytest.fixture
+def world(tmp_path: Path) -> LeaseHarness:
+    return LeaseHarness(tmp_path)
+
+
+async def test_only_tasks_writing_to_replicated_volumes_have_deadlines(world: LeaseHarness) -> None:
+    others = [
+        fake_container("cache", "cache"),
+        fake_container("reader", "data", rw=False),
+        fake_container("own", "data", task=False),
+    ]
+    db = fake_container("db", "cache", "data")
+    world.containers = [db, *others, fake_container("ended", "data", over=True)]
+    world.lease.record_leader_ack(995.0)
+    for each in world.containers:
+        await world.lease.admit_task(each)
+    assert world.told() == {"db": (995.0, 35.0, 55.0)}
+    assert [world.lease.time_remaining(each) for each in others] == [None, None, None]
+    world.lease.record_leader_ack(999.0)
+    assert world.told() == {"db": (999.0, 35.0, 55.0)}
+
+
+async def test_task_with_sigkill_stop_signal_needs_no_grace_period(world: LeaseHarness) -> None:
+    world.lease.record_leader_ack(999.0)
+    await world.lease.admit_task(db := fake_container("db", "data", config=ContainerConfig(stop_signal="SIGKILL")))
+    assert world.lease.time_remaining(db) == 54.0
+
+
+async def test_task_does_not_start_without_a_valid_lease(world: LeaseHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lease, "LEASE_WAIT_TIMEOUT", 0.01)
+    db = fake_container("db", "data")
+    for heard in (0.0, 900.0):
+        world.lease.record_leader_ack(heard)
+        with pytest.raises(Unavailable, match="may have started a copy of volume data on another node"):
+            await world.lease.admit_task(db)
+
+
+async def test_waiting_task_fails_if_its_volume_is_removed(world: LeaseHarness) -> None:
+    waiting = asyncio.create_task(world.lease.admit_task(fake_container("db", "data")))
+    await asyncio.sleep(0)
+    world.lease.set_desired([])
+    with pytest.raises(Unavailable, match="volume data was moved, changed or removed"):
+        await waiting
+
+
+async def test_task_started_after_lease_expiry_is_killed(world: LeaseHarness) -> None:
+    db = fake_container("db", "data")
+    world.lease.record_leader_ack(999.0)
+    await world.lease.admit_task(db)
+    await world.lease.kill_if_expired(db)
+    assert world.killed == []
+    world.now += 3600  # the daemon was suspended
+    await world.lease.kill_if_expired(db)
+    assert world.killed == ["db"]
+
+
+async def test_replication_waits_for_the_first_heartbeat_ack(world: LeaseHarness) -> None:
+    waiting = world.lease.wait_for_first_ack()
+    waiting.send(None)
+    world.lease.record_leader_ack(999.0)
+    with pytest.raises(StopIteration):
+        waiting.send(None)
+
+
+async def test_deadlines_survive_daemon_restart(world: LeaseHarness) -> None:
+    db = world.containers = [fake_container("db", "data")]
+    world.lease.record_leader_ack(999.0)
+    await world.lease.admit_task(db[0])
+    world.now += 30
+    assert world.start().time_remaining(db[0]) == 4.0
+
+
+def test_fenced_task_reports_reason_even_after_lease_is_renewed(world: LeaseHarness, tmp_path: Path) -> None:
+    ended = fake_container("db", "data", goes_on=False, bundle=tmp_path)
+    assert world.lease.fencing_reason(ended) == "", "it ended by itself"
+    deadline_file.mark_fenced(tmp_path / "pid")
+    world.lease.record_leader_ack(1000.0)
+    assert "did not hear the managers" in world.lease.fencing_reason(ended)
+    assert world.lease.fencing_reason(fake_container("db", "data", bundle=tmp_path)) == "", "it runs"
+
+
+async def test_heartbeats_carry_a_timestamp_only_with_replicated_volumes(world: LeaseHarness) -> None:
+    assert world.lease.heartbeat_timestamp() == 1000.0
+    world.lease.set_desired([make_volume_placement("cache", copies=())])
+    assert world.lease.heartbeat_timestamp() == 0.0
+
+
+async def test_started_lease_is_still_renewed_without_replicated_volumes(world: LeaseHarness) -> None:
+    """Otherwise the lease would already be expired when a running task's volume gains a replica, for example during a move."""
+    world.lease.record_leader_ack(999.0)
+    world.lease.set_desired([make_volume_placement("cache", copies=())])
+    assert world.lease.heartbeat_timestamp() == 1000.0

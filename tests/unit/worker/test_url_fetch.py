@@ -1,0 +1,56 @@
+"""Tests URL fetching and its redirect rules. A local test server is made to count as a remote host."""
+
+from unittest.mock import patch
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
+
+from common.errors import InvalidArgument, NotFound
+from worker.api.images import _download
+from worker.host import url_fetch as fetching
+
+
+async def fetch_text(url: str) -> str:
+    async with fetching.fetch_url(url, f"fetching {url} failed") as response:
+        return await response.text()
+
+
+@pytest.mark.parametrize("name", ["127.0.0.1", "localhost", "[::ffff:127.0.0.1]"])
+async def test_remote_redirect_to_a_local_address_is_rejected(name: str) -> None:
+    asked = []
+
+    async def serve(request: web.Request) -> web.Response:
+        asked.append(request.path)
+        if request.path == "/own":
+            return web.Response(text="own")
+        return web.Response(status=302, headers={"Location": f"http://{name}:{server.port}/own"})
+
+    app = web.Application()
+    app.router.add_get("/{path}", serve)
+    async with TestServer(app) as server:
+        url = str(server.make_url("/first"))
+        if name != "[::ffff:127.0.0.1]":  # only an IPv6 server would accept this address
+            assert await fetch_text(url) == "own", "who names this machine means it"
+        asked.clear()
+        with (
+            patch.object(fetching._GuardedResolver, "resolves_to_local", return_value=False),
+            pytest.raises(InvalidArgument, match="which is this machine's own"),
+        ):
+            await fetch_text(url)
+    assert asked == ["/first"]
+
+
+async def test_import_url_defaults_to_http() -> None:
+    async def serve(_: web.Request) -> web.Response:
+        return web.Response(body=b"archive")
+
+    app = web.Application()
+    app.router.add_get("/x.tar", serve)
+    async with TestServer(app) as server:
+        place = f"127.0.0.1:{server.port}"
+        assert b"".join([piece async for piece in _download(f"{place}/x.tar")]) == b"archive"
+        with pytest.raises(NotFound, match="the server answered 404"):
+            _ = [piece async for piece in _download(f"http://{place}/no.tar")]
+    with pytest.raises(InvalidArgument, match="give an http or https address"):
+        _ = [piece async for piece in _download("ftp://127.0.0.1/x.tar")]

@@ -1,0 +1,100 @@
+"""Drives the reconciler: feeds it assignments, action results and container changes, and executes the actions that it returns.
+
+Each event is handled synchronously on the event loop, so the reconciler sees one at a time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from datetime import UTC, datetime
+
+from common.model import TaskStatus
+from common.protocol.wire import Assignments
+from worker.agent.actions import ActionKind, ActionResult, TaskAction
+from worker.agent.base import ObservedContainer, TaskHost
+from worker.agent.executor import Executor
+from worker.agent.metrics import SessionMetrics
+from worker.agent.outbox import StatusOutbox
+from worker.agent.reconciler import Reconciler
+
+
+class Agent:
+    """Runs this node's tasks.
+
+    `outbox` receives every status change, and `removed` is called after each stop or removal. See Executor for `drained`.
+    """
+
+    def __init__(
+        self,
+        host: TaskHost,
+        found: Mapping[str, ObservedContainer],
+        outbox: StatusOutbox,
+        group: asyncio.TaskGroup,
+        removed: Callable[[], None],
+        drained: Callable[[], Awaitable[None]],
+        measures: SessionMetrics | None = None,
+    ) -> None:
+        self._host = host
+        self._on_task_removed = removed
+        self._outbox = outbox
+        self._reconciler = Reconciler(found)
+        self._assignments = Assignments()
+        self._executor = Executor(host, group, lambda: self._assignments, self._on_action_done, drained, measures)
+        self._state_changed = asyncio.Event()
+        self._wait_drained = drained
+        host.on_manual_stop(self._report_and_drain)
+
+    def assign(self, assignments: Assignments, *, confirmed: bool) -> None:
+        """Apply the full set of assignments. Containers of unassigned tasks are removed only if a manager has `confirmed` the set."""
+        self._assignments = assignments
+        now = datetime.now(UTC)
+        actions = self._reconciler.assign(assignments, now)
+        if confirmed:
+            actions += self._reconciler.drop_orphans(now)
+        self._dispatch(actions)
+
+    def resend_statuses(self) -> None:
+        """Resend the statuses that the manager may have missed when the previous session was lost."""
+        self._outbox.put(self._reconciler.unreported_statuses())
+
+    async def watch(self) -> None:
+        """Feed container changes to the reconciler until canceled."""
+        async for task_id, seen in self._host.watch():
+            self._dispatch(self._reconciler.observe(task_id, seen, datetime.now(UTC)))
+
+    async def _report_and_drain(self, task_id: str, seen: ObservedContainer) -> None:
+        """Report the container's state, and wait until load balancing reflects it."""
+        self._dispatch(self._reconciler.observe(task_id, seen, datetime.now(UTC)))
+        await self._wait_drained()
+
+    def networks_in_use(self) -> set[str]:
+        """Return the networks on which tasks may still have endpoints, including tasks that are no longer assigned."""
+        return self._reconciler.networks_in_use()
+
+    async def get_container_id(self, task_id: str, *, wait: bool) -> str | None:
+        """Return the ID of the task's container if it has started, otherwise None. With `wait`, wait for it to start."""
+        while (
+            (found := self._reconciler.started_container_id(task_id)) is None and wait and task_id in self._reconciler
+        ):
+            self._state_changed.clear()
+            await self._state_changed.wait()
+        return found
+
+    async def wait_until_empty(self) -> None:
+        """Wait until all tasks have been removed, after an empty assignment."""
+        while len(self._reconciler):
+            self._state_changed.clear()
+            await self._state_changed.wait()
+
+    def _on_action_done(self, done: ActionResult) -> None:
+        self._dispatch(self._reconciler.finish_action(done, datetime.now(UTC)))
+        if done.action.kind in (ActionKind.STOP, ActionKind.REMOVE):
+            self._on_task_removed()
+
+    def _dispatch(self, actions: list[TaskAction]) -> None:
+        changes: dict[str, TaskStatus] = self._reconciler.take_changes()
+        self._outbox.put(changes)
+        self._state_changed.set()
+        for action in actions:
+            self._executor.submit(action)

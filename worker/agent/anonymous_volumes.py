@@ -1,0 +1,111 @@
+"""Passes the data of a `shoal up` task to its successor on the same node, as `docker compose` does.
+
+Anonymous volumes outlive their containers and are labeled with their slot. If the spec is unchanged, the successor also inherits
+the container's writable layer. Two tasks never share this data: one that starts while its predecessor is still running starts
+empty.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL, VOLUMES_RENEWED_LABEL
+from common.errors import Conflict, NotFound
+from common.model import Task, TaskState
+from common.protocol.wire import Assignments
+from worker.agent.naming import TASK_NAME_LABEL
+from worker.agent.templates import service_name
+from worker.engine.container.container import SERVICE_LABEL, SERVICE_NAME_LABEL, TASK_LABEL, Container
+from worker.engine.containers import Containers
+from worker.engine.spec.mounts import MOUNT_PATH_LABEL, InheritedStorage
+from worker.volumes.base import ANONYMOUS_LABEL, Volumes
+
+# the owning slot, and the service version at creation
+SLOT_LABEL, VERSION_LABEL = (
+    "shoal.slot",
+    "shoal.version",
+)
+
+
+class SlotVolumes:
+    def __init__(self, containers: Containers, volumes: Volumes) -> None:
+        self._containers = containers
+        self._volumes = volumes
+
+    def find_inheritance(self, task: Task, assignments: Assignments) -> InheritedStorage | None:
+        """Return what the task's container inherits, and the labels for its volumes.
+
+        None means that they are removed with it, as in Swarm.
+        """
+        given = task.service_annotations or {}
+        if COMPOSE_MODE_LABEL not in given or task.fresh:
+            return None
+        slot = f"{task.service_id}.{task.slot or task.node_id}"
+        labels = {
+            SLOT_LABEL: slot,
+            VERSION_LABEL: str(task.spec_version.index),
+            SERVICE_NAME_LABEL: service_name(task),
+        }
+        if STACK_LABEL in given:
+            labels[STACK_LABEL] = given[STACK_LABEL]
+        before = self._slot_containers(slot)
+        if any(_keeps_running(container, assignments) for container in before):
+            return InheritedStorage(labels)
+        names = self._inheritable_volumes(slot, before, int(given.get(VOLUMES_RENEWED_LABEL, 0)))
+        return InheritedStorage(labels, names, _find_same_spec_container(before, task, assignments))
+
+    def _inheritable_volumes(self, slot: str, before: Sequence[Container], since: int) -> dict[str, str]:
+        """Return the slot's latest anonymous volumes by mount path, excluding those from service versions before `since`."""
+        found = {}
+        for volume in sorted(self._volumes.list(), key=lambda volume: volume.created_at):
+            if (labels := volume.labels or {}).get(SLOT_LABEL) == slot:
+                found[labels[MOUNT_PATH_LABEL]] = volume.name
+        for container in before[-1:]:
+            found |= {point.destination: point.name for point in container.record.mounts if point.type == "volume"}
+        return {path: name for path, name in found.items() if self._is_inheritable(name, since)}
+
+    def _is_inheritable(self, name: str, since: int) -> bool:
+        with suppress(NotFound):
+            labels = self._volumes.get(name).labels or {}
+            return ANONYMOUS_LABEL in labels and int(labels.get(VERSION_LABEL, 0)) >= since
+        return False
+
+    def _slot_containers(self, slot: str) -> list[Container]:
+        """Return the slot's containers, with the one that ran most recently last."""
+        service, _, number = slot.partition(".")
+        found = (one for one in self._containers.list() if one.labels.get(SERVICE_LABEL) == service)
+        return sorted((one for one in found if one.labels[TASK_NAME_LABEL].split(".")[-2] == number), key=_last_run_key)
+
+    async def remove_container(self, container: Container) -> None:
+        """Remove the container, and those of its volumes that a later task has replaced.
+
+        The latest ones stay, as with `docker compose`.
+        """
+        kept = [point for point in container.record.mounts if SLOT_LABEL in point.labels]
+        slot = self._slot_containers(kept[0].labels[SLOT_LABEL]) if kept else [container]
+        later = {(p.destination, p.name) for other in slot[slot.index(container) + 1 :] for p in other.record.mounts}
+        await self._containers.remove(container.id, force=True, volumes=True)
+        for point in kept:
+            if any(place == point.destination and name != point.name for place, name in later):
+                with suppress(NotFound, Conflict):
+                    await self._volumes.remove(point.name)
+
+
+def _find_same_spec_container(before: Iterable[Container], task: Task, assignments: Assignments) -> str:
+    """Return the ID of the newest container with the same task spec, or "". Its writable layer includes those of its predecessors."""
+    tasks = ((container, assignments.tasks.get(container.labels[TASK_LABEL])) for container in before)
+    same = [container for container, other in tasks if other is not None and other.spec == task.spec]
+    return max(same, key=lambda container: container.record.created).id if same else ""
+
+
+def _last_run_key(container: Container) -> tuple[bool, float]:
+    ended = container.state.finished_at
+    return container.running, ended.timestamp() if ended else 0.0
+
+
+def _keeps_running(container: Container, assignments: Assignments) -> bool:
+    """Return whether the container's task is meant to keep running."""
+    task = assignments.tasks.get(container.labels[TASK_LABEL])
+    wanted = task is not None and task.desired_state.order <= TaskState.COMPLETE.order
+    return wanted and (container.state.status == "created" or container.is_alive)

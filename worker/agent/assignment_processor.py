@@ -1,0 +1,147 @@
+"""Processes assignments from the manager's stream: persists them, then applies them to service networks, volumes and tasks.
+
+Messages that arrive during processing are handled together as the next batch.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Mapping
+
+import structlog
+
+from common.model import Target, Volume, VolumeHome
+from common.protocol import wire
+from worker.agent.agent import Agent
+from worker.agent.assignments import AssignmentSet
+from worker.agent.service_networks import ServiceNetworks
+from worker.agent.task_volumes import TaskVolumes
+from worker.storage.fencing.lease import VolumeLease
+
+log = structlog.get_logger()
+MAX_PENDING_ACKS = 100  # heartbeat acks that may wait for earlier assignments to be persisted
+RegistryHoldsCallback = Callable[[Mapping[str, wire.BlobAssignment]], None]
+VolumeRemovalsCallback = Callable[[Mapping[str, Volume]], None]
+BackupPlansCallback = Callable[[Mapping[str, VolumeHome], Mapping[str, Target]], None]
+
+
+class AssignmentProcessor:
+    """Distributes assignments to the node's components.
+
+    `hold` receives the registry content to keep, `leave` the volumes to remove, and `plan` the placements and targets for
+    backups.
+    """
+
+    def __init__(
+        self,
+        assigned: AssignmentSet,
+        agent: Agent,
+        services: ServiceNetworks,
+        hold: RegistryHoldsCallback,
+        leave: VolumeRemovalsCallback,
+        plan: BackupPlansCallback,
+        volumes: TaskVolumes | None = None,
+        lease: VolumeLease | None = None,
+    ) -> None:
+        self._assignment_set = assigned
+        self._agent = agent
+        self._services = services
+        self._set_registry_holds = hold
+        self._set_volume_removals = leave
+        self._set_backup_plans = plan
+        self._volumes = volumes
+        self._lease = lease
+        # (session, sequence, heartbeat time)
+        self._pending_acks: deque[tuple[int, int, float]] = deque(maxlen=MAX_PENDING_ACKS)
+        self._has_updates = asyncio.Event()
+        self._has_updates.set()  # process what the previous daemon persisted
+        self._lock = asyncio.Lock()
+        self._processed_position = (0, 0)  # (session, sequence) last processed
+        self._progress = asyncio.Event()
+        self._should_resend_statuses = False
+
+    def receive(self, message: wire.Complete | wire.Incremental) -> bool:
+        """Accept a message, and return whether it was the session's first. Raises SequenceGap."""
+        first = self._assignment_set.apply(message)
+        self._should_resend_statuses |= first
+        self._has_updates.set()
+        return first
+
+    async def run(self) -> None:
+        while True:
+            await self._has_updates.wait()
+            self._has_updates.clear()
+            await self._process()
+
+    def record_leader_ack(self, at: float) -> None:
+        """Queue the leader's acknowledgment of the heartbeat with timestamp `at`.
+
+        It renews the lease only after all earlier assignments have been processed, because they may move a volume to another
+        primary.
+        """
+        self._pending_acks.append((self._assignment_set.session, self._assignment_set.sequence, at))
+        while self._pending_acks and self._pending_acks[0][:2] <= self._processed_position:
+            *_, at = self._pending_acks.popleft()
+            if self._lease is not None:
+                self._lease.record_leader_ack(at)
+
+    async def wait_applied(self) -> None:
+        """Wait until all received assignments have been applied or attempted."""
+        while self._has_updates.is_set():
+            async with self._lock:
+                await asyncio.sleep(0)
+        async with self._lock:
+            pass
+        await self._services.wait_programmed()
+
+    async def remove_all_tasks(self) -> None:
+        """Stop and remove all tasks. Return once their containers and networks are deleted."""
+        self._assignment_set.clear()
+        await self._process()
+        await self._agent.wait_until_empty()
+        self._services.update(self._assignment_set.current)
+        await self._services.wait_programmed()
+
+    async def endpoints_applied(self) -> AsyncIterator[int]:
+        """Yield the sequence number up to which service endpoints are programmed, whenever they change during a session."""
+        told = 0
+        while True:
+            await self._progress.wait()
+            self._progress.clear()
+            session, sequence = self._processed_position
+            await self._services.wait_programmed()
+            if session == self._assignment_set.session and self._assignment_set.endpoints_sequence > told:
+                told = sequence
+                yield sequence
+
+    async def _process(self) -> None:
+        async with self._lock:
+            current, confirmed, taken = (
+                self._assignment_set.current,
+                self._assignment_set.confirmed,
+                (self._assignment_set.session, self._assignment_set.sequence),
+            )
+            report_all, self._should_resend_statuses = self._should_resend_statuses, False
+            if confirmed:
+                self._set_registry_holds(current.holds)
+                self._set_volume_removals(current.volumes)
+                self._set_backup_plans(current.homes, current.targets)
+                await self._persist()
+            self._services.update(current, confirmed=confirmed)
+            if self._lease is not None:
+                self._lease.set_desired(current.homes.values())
+            self._processed_position = taken
+            self._progress.set()
+            if self._volumes is not None:
+                current = self._volumes.set_desired(current)
+            self._agent.assign(current, confirmed=confirmed)
+            if report_all:
+                self._agent.resend_statuses()
+
+    async def _persist(self) -> None:
+        """Persist the assignments. Errors are only logged, so a full disk does not stop services; the next change retries."""
+        try:
+            await asyncio.to_thread(self._assignment_set.prepare_save())
+        except OSError as error:
+            log.error("assignments could not be written to disk", error=str(error))

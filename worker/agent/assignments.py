@@ -1,0 +1,115 @@
+"""Maintains this node's assignments from the manager's stream, and persists them so that tasks keep running without managers.
+
+Only PERSISTED_KINDS may be written to disk. The rest, such as secrets, configs and registry credentials, stay in memory and
+arrive again in the first Complete message after a restart.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from common.errors import ShoalError
+from common.protocol.wire import Assignments, Complete, Incremental, assignments_digest
+from worker.agent.journal import AssignmentJournal
+
+ASSIGNMENT_KINDS = tuple(field.name for field in msgspec.structs.fields(Assignments))
+PERSISTED_KINDS = ("tasks", "networks", "endpoints", "peers", "holds", "homes")
+
+
+class SequenceGap(ShoalError):
+    """Signals that a message in the stream was missed, so the session must be restarted."""
+
+    code, status = "session_gap", 500
+
+
+class AssignmentSet:
+    """Holds the node's assignments in `current`.
+
+    `session` counts sessions, `sequence` is the last message applied, and `endpoints_sequence` is the last one that changed
+    service endpoints. `confirmed` is true once a manager has sent the set since the daemon started.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._journal = AssignmentJournal(path)
+        self.current = Assignments()
+        self.session = self.sequence = self.endpoints_sequence = 0
+        self.confirmed = False
+        self._has_first_message = False
+        self._unsaved_updates: list[Incremental] | None = None  # since the last save; None forces a full rewrite
+
+    def load(self) -> None:
+        """Load the persisted assignments. A missing or unreadable file counts as empty."""
+        self.current = Assignments()
+        for message in self._journal.load():
+            self.current = message.assignments if isinstance(message, Complete) else _merge(self.current, message)
+
+    def prepare_save(self) -> Callable[[], None]:
+        """Return a function that durably saves the current set's PERSISTED_KINDS.
+
+        It blocks, so run it in a thread, and only one at a time. If it raises OSError, the next save includes its changes.
+        """
+        news, self._unsaved_updates = self._unsaved_updates, []
+        return partial(self._journal.save, _persistable_subset(self.current), news)
+
+    def digest(self) -> str:
+        """Return the digest to send in Hello, or "" if the set may be incomplete (secrets do not survive a restart)."""
+        return assignments_digest(self.current) if self.confirmed else ""
+
+    def mark_unconfirmed(self) -> None:
+        """Mark the set as unconfirmed, because the node is now in a different cluster."""
+        self.confirmed = False
+
+    def clear(self) -> None:
+        """Empty the set, and treat that as confirmed."""
+        self.current, self.sequence, self.confirmed = Assignments(), 0, True
+        self._unsaved_updates = None
+
+    def begin_session(self) -> None:
+        """Start a new session, whose first message may have any sequence number."""
+        self._has_first_message = False
+        self.session += 1
+        self.endpoints_sequence = 0
+
+    def apply(self, message: Complete | Incremental) -> bool:
+        """Apply a message, and return whether it was the session's first. Raises SequenceGap if earlier messages are missing."""
+        first = not self._has_first_message
+        if isinstance(message, Complete):
+            self.current, self._unsaved_updates = message.assignments, None
+        elif not first and message.sequence != self.sequence + 1:
+            raise SequenceGap(f"assignments jumped from message {self.sequence} to {message.sequence}")
+        else:
+            self.current = _merge(self.current, message)
+            self._queue_for_journal(message)
+        self.sequence = message.sequence
+        if first or isinstance(message, Complete) or message.changed.endpoints or "endpoints" in message.removed:
+            self.endpoints_sequence = message.sequence
+        self.confirmed = self._has_first_message = True
+        return first
+
+    def _queue_for_journal(self, message: Incremental) -> None:
+        removed = {kind: ids for kind, ids in message.removed.items() if kind in PERSISTED_KINDS}
+        kept = replace(message, changed=_persistable_subset(message.changed), removed=removed)
+        if self._unsaved_updates is not None and (removed or kept.changed != Assignments()):
+            self._unsaved_updates.append(kept)
+
+
+def _persistable_subset(assignments: Assignments) -> Assignments:
+    return Assignments(**{kind: getattr(assignments, kind) for kind in PERSISTED_KINDS})
+
+
+def _merge(current: Assignments, message: Incremental) -> Assignments:
+    """Apply an incremental update. Unchanged kinds keep their dict objects, so consumers can compare by identity."""
+    merged: dict[str, dict[str, Any]] = {}
+    for kind in ASSIGNMENT_KINDS:
+        changed, removed = getattr(message.changed, kind), message.removed.get(kind, ())
+        if changed or removed:
+            objects = merged[kind] = {**getattr(current, kind), **changed}
+            for gone in removed:
+                objects.pop(gone, None)
+    return replace(current, **merged)

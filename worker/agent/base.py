@@ -1,0 +1,104 @@
+"""Defines the agent's interfaces to the container engine and to cluster membership.
+
+`ContainerHost` (worker/agent/host.py) implements `TaskHost`. Tests use a fake, and one conformance suite covers both.
+"""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
+from enum import StrEnum
+from typing import Any, Protocol
+
+import msgspec
+
+from common.model import PortConfig, Task
+from common.model.node import TLSInfo
+from common.protocol.wire import Assignments
+from common.protocol.wire import MembershipUpdate as MembershipMessage
+from worker.runtime.base import LogReader
+
+
+class ContainerPhase(StrEnum):
+    CREATED = "created"
+    RUNNING = "running"
+    EXITED = "exited"
+
+
+class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
+    """Holds the observed state of a task's container. `health` is starting, healthy, unhealthy, or "" without a health check."""
+
+    container_id: str
+    phase: ContainerPhase
+    pid: int = 0
+    exit_code: int = 0
+    health: str = ""
+    oom_killed: bool = False
+    ports: tuple[PortConfig, ...] = ()  # bound host-mode ports
+    web_port: int = 0  # the exposed TCP port, if there is exactly one
+    last_words: str = ""  # final output of a failed container
+    ended: str = ""  # why this node stopped it unasked (fencing)
+    failure: str = ""  # fails the task, regardless of phase or exit code
+
+
+class TaskHost(Protocol):
+    """Manages the task containers on one node. All actions are idempotent, so they can be retried."""
+
+    async def prepare(self, task: Task, assignments: Assignments) -> ObservedContainer:
+        """Create the task's container with its networks, secrets and configs. Nothing is left behind on failure."""
+
+    async def start(self, task_id: str) -> ObservedContainer: ...
+
+    async def refresh_files(self, task: Task, assignments: Assignments) -> ObservedContainer:
+        """Update the task's secret and config files, and signal its container if any changed."""
+
+    async def stop(self, task_id: str) -> ObservedContainer | None:
+        """Stop the container with its own signal and grace period. Return None if it no longer exists."""
+
+    async def remove(self, task_id: str) -> None:
+        """Remove the container and its files, even if the task was never prepared."""
+
+    async def observe(self) -> Mapping[str, ObservedContainer]:
+        """Return all task containers on this node by task ID, including those from earlier daemon runs."""
+
+    def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:
+        """Yield (task ID, container state) after each change. The state is None if the container was removed."""
+
+    def on_manual_stop(self, lead: Callable[[str, ObservedContainer], Awaitable[None]]) -> None:
+        """Register `lead`, which receives a container's state when a user stops or restarts it, and waits until load balancing
+        reflects it.
+        """
+
+    def log(self, container_id: str) -> LogReader:
+        """Return the container's log. Raises NotFound."""
+
+
+class SessionMembership(Protocol):
+    """Describes this node's cluster membership, which can change at any time. worker/membership implements it."""
+
+    @property
+    def node_id(self) -> str: ...
+
+    def managers(self) -> Sequence[str]:
+        """Return the manager addresses in order of preference: unix:///path, or host:port for TLS."""
+
+    def client_context(self) -> ssl.SSLContext | None:
+        """Return the TLS context for connecting to remote managers."""
+
+    def known_keys(self) -> list[str]:
+        """Return the digests of the cluster keys that this node holds as a manager."""
+
+    def tls_info(self) -> TLSInfo | None:
+        """Return the node's trust root and certificate issuer, or None if it has no certificate."""
+
+    def data_path(self) -> str:
+        """Return the node's address for overlay traffic, or "" if it is standalone."""
+
+    def apply_update(self, message: MembershipMessage) -> None:
+        """Apply a membership update from a manager, such as the node's desired role."""
+
+    def set_session_refusal(self, reason: str) -> None:
+        """Record why managers refuse this node's sessions, or "" once one accepts."""
+
+    def wait_for_change(self) -> Coroutine[Any, Any, object]:
+        """Wait until the node's identity or cluster changes, which requires a new session."""

@@ -1,0 +1,337 @@
+"""Implements the worker's side of the control plane: one manager session at a time, and the components that act on it.
+
+`SessionMembership` determines the cluster, `ManagerDialer` picks the manager, and `AssignmentProcessor` handles what it assigns.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+import structlog
+from msgspec.structs import replace
+
+from common.errors import ShoalError
+from common.ids import object_id
+from common.model import NodeDescription, Volume
+from common.protocol import wire
+from common.protocol.checkup import Finding
+from worker.agent.agent import Agent
+from worker.agent.assignment_processor import AssignmentProcessor, BackupPlansCallback
+from worker.agent.assignments import AssignmentSet, SequenceGap
+from worker.agent.base import SessionMembership, TaskHost
+from worker.agent.connection import ManagerConnection, SessionRefused, connect_to_manager
+from worker.agent.description import describe_local_node
+from worker.agent.diagnosis import build_doctor_report
+from worker.agent.dialer import SESSION_ERRORS, ManagerDialer
+from worker.agent.draining import ConnectionDrainer
+from worker.agent.host import ContainerHost
+from worker.agent.logs import LogSender
+from worker.agent.metrics import SessionMetrics
+from worker.agent.outbox import StatusOutbox
+from worker.agent.service_networks import ServiceNetworks
+from worker.agent.task_volumes import TaskVolumes
+from worker.agent.usage import UsageReporter
+from worker.agent.volume_removal import VolumeRemover
+from worker.host.node import Engine
+from worker.images.p2p.sharing import BlobSharing
+from worker.storage.fencing.lease import VolumeLease
+
+log = structlog.get_logger()
+
+
+async def _no_findings(_: bool) -> Sequence[Finding]:
+    return ()
+
+
+class ManagerSession:
+    """Maintains the manager session and runs this node's tasks until `run` is canceled. Canceling leaves containers running."""
+
+    def __init__(
+        self,
+        engine: Engine,
+        membership: SessionMembership,
+        host: TaskHost | None = None,
+        measures: SessionMetrics | None = None,
+        sharing: BlobSharing | None = None,
+        hold: Callable[[Mapping[str, wire.BlobAssignment]], None] = lambda holds: None,
+        leaving: VolumeRemover | None = None,
+        checkup: Callable[[bool], Awaitable[Sequence[Finding]]] = _no_findings,
+        usage: UsageReporter | None = None,
+        plans: BackupPlansCallback = lambda homes, targets: None,
+        lease: VolumeLease | None = None,
+        volumes: TaskVolumes | None = None,
+    ) -> None:
+        settings = engine.settings
+        self._settings = settings
+        self._membership = membership
+        self._instance = object_id()
+        self._networks = engine.networks
+        self._lease = lease or VolumeLease(engine, lambda: membership.node_id)
+        self._host = host or ContainerHost(engine, self._lease, volumes)
+        self._metrics = measures or SessionMetrics()
+        self._sharing = sharing
+        self._set_registry_holds = hold  # receives the registry content to keep
+        self._volume_remover = leaving
+        self._usage = usage
+        self._set_backup_plans = plans  # receives placements and backup targets
+        self._volumes = volumes
+        self._checkup = checkup  # runs the node's non-network doctor checks
+        self._assignment_set = AssignmentSet(settings.root / "session" / "assignments")
+        self._outbox = StatusOutbox()
+        self._last_error = ""  # why the last session ended
+        self._removal_requested = asyncio.Event()
+        self._removal_done = asyncio.Event()
+        self._data_path = ""
+        self._on_data_path_changed: Callable[[], None] = lambda: None
+        self._connection: ManagerConnection | None = None
+
+    @property
+    def is_manager_reachable(self) -> bool:
+        return self._connection is not None and self._connection.is_responsive
+
+    async def run(self) -> None:
+        self._assignment_set.load()
+        self._lease.set_desired(self._assignment_set.current.homes.values())
+        found = await self._host.observe()
+        async with asyncio.TaskGroup() as group:
+            services = ServiceNetworks(self._networks, lambda: agent.networks_in_use(), self._membership.data_path)
+            self._on_data_path_changed = services.request_resync
+            self._drainer = draining = ConnectionDrainer(services.wait_programmed, self._outbox.wait_sent)
+            agent = Agent(
+                self._host, found, self._outbox, group, services.request_resync, draining.wait_drained, self._metrics
+            )
+            intake = AssignmentProcessor(
+                self._assignment_set,
+                agent,
+                services,
+                self._set_registry_holds,
+                self._set_volume_removals,
+                self._set_backup_plans,
+                self._volumes,
+                self._lease,
+            )
+            if self._volume_remover is not None:
+                group.create_task(self._volume_remover.run(), name="remove volumes")
+            group.create_task(self._lease.run(), name="lease")
+            group.create_task(agent.watch(), name="watch containers")
+            group.create_task(services.run(), name="service networks")
+            group.create_task(intake.run(), name="take assignments up")
+            if self._usage is not None:
+                group.create_task(self._usage.run(), name="count what is used")
+            if self._volumes is not None:
+                group.create_task(self._volumes.run(), name="volumes that move")
+            while True:
+                await self._run_until_reset(agent, intake)
+                if self._removal_requested.is_set():
+                    self._drainer.leave_cluster()
+                    await intake.remove_all_tasks()
+                    self._removal_requested.clear()
+                    self._removal_done.set()
+
+    async def remove_all_tasks(self) -> None:
+        """Stop and remove all tasks because the node is leaving its cluster.
+
+        Return once their containers and networks are deleted.
+
+        There is no session during the removal. The next one uses the managers that the node has afterward.
+        """
+        self._removal_done.clear()
+        self._removal_requested.set()
+        await self._removal_done.wait()
+
+    async def _run_until_reset(self, agent: Agent, intake: AssignmentProcessor) -> None:
+        """Keep a session open until the node's identity or cluster changes, or its tasks are to be removed."""
+        await _race(
+            self._membership.wait_for_change(), self._removal_requested.wait(), self._keep_connected(agent, intake)
+        )
+        log.info("the node starts again as a new one", node=self._membership.node_id)
+        self._assignment_set.mark_unconfirmed()
+        self._outbox.clear()
+
+    async def _keep_connected(self, agent: Agent, intake: AssignmentProcessor) -> None:
+        dialer, node_id = ManagerDialer(self._membership.managers, self._connect), self._membership.node_id
+        while True:
+            link = await dialer.dial()
+            try:
+                log.info("session begins", manager=link.address)
+                self._metrics.sessions += 1
+                self._metrics.connected = True
+                self._connection = link
+                await self._run_session(link, agent, intake, dialer)
+            except* SESSION_ERRORS as errors:
+                self._log_session_end(link, errors.exceptions[0], node_id)
+            finally:
+                self._metrics.connected = False
+                self._connection = None
+                self._drainer.end_session()
+                await link.close()
+            _reraise_cancellation()
+
+    def _log_session_end(self, link: ManagerConnection, error: BaseException, node_id: str) -> None:
+        """Log why a session ended. Lost connections are routine; errors such as a refusal are logged once as a warning."""
+        tell = log.warning if isinstance(error, ShoalError) and str(error) != self._last_error else log.info
+        self._last_error = str(error)
+        if isinstance(error, SessionRefused):
+            self._record_refusal(node_id, self._last_error)
+        tell("session ended", manager=link.address, error=self._last_error)
+
+    async def _connect(self, address: str, limit: float) -> ManagerConnection:
+        if self._sharing is not None:
+            await self._sharing.wait_for_address()
+        hello = wire.Hello(
+            node_id=self._membership.node_id,
+            description=self._describe_node(),
+            digest=self._assignment_set.digest(),
+            sequence=self._assignment_set.sequence,
+            guests=[*self._networks.attached_containers()],
+            instance=self._instance,
+        )
+        try:
+            return await connect_to_manager(address, hello, self._membership.client_context(), limit)
+        except SessionRefused as error:
+            self._record_refusal(hello.node_id, error.message)
+            raise
+
+    def _record_refusal(self, node_id: str, reason: str) -> None:
+        """Record a refusal, unless the node's ID has changed since the attempt."""
+        if node_id == self._membership.node_id:
+            self._membership.set_session_refusal(reason)
+
+    def _set_volume_removals(self, volumes: Mapping[str, Volume]) -> None:
+        if self._volume_remover is not None:
+            self._volume_remover.set_desired(volumes)
+
+    def _describe_node(self) -> NodeDescription:
+        member = self._membership
+        if member.data_path() != self._data_path:
+            self._data_path = member.data_path()
+            self._on_data_path_changed()
+        return replace(
+            describe_local_node(self._settings),
+            tls_info=member.tls_info(),
+            known_keys=member.known_keys(),
+            data_path=member.data_path(),
+            shows_clients=self._networks.preserves_client_ip,
+            taken_ports=[*self._networks.conflicting_ports],
+            own_subnets=[*self._networks.local_subnets],
+            peers=self._sharing.address if self._sharing is not None else "",
+            wireguard=self._networks.wireguard_info(),
+            removed_volumes=[*(self._volume_remover.completed_ids if self._volume_remover else ())],
+            volumes=self._volume_remover.volume_names() if self._volume_remover else None,
+            volume_stacks=self._volume_remover.stack_names() if self._volume_remover else [],
+            web=self._networks.proxy_error,
+            raw_refusals={**self._networks.raw_config_errors},
+            volume_marks=self._volume_remover.option_digests() if self._volume_remover else None,
+            room=self._volumes.free_space.report() if self._volumes else None,
+        )
+
+    def _urgent_fields(self) -> object:
+        """Return the parts of the node description whose changes must be reported immediately."""
+        sharing = self._sharing.address if self._sharing is not None else ""
+        member, networks = self._membership, self._networks
+        return (
+            *(member.tls_info(), member.known_keys(), sharing),
+            *(networks.wireguard_info(), networks.conflicting_ports, networks.local_subnets, networks.proxy_error),
+            {**networks.raw_config_errors},
+            self._volume_remover and (self._volume_remover.completed_ids, self._volume_remover.volume_names()),
+        )
+
+    def _on_description_sent(self, description: NodeDescription) -> None:
+        self._networks.record_keys_sent(description.wireguard)
+
+    async def _run_session(
+        self, link: ManagerConnection, agent: Agent, intake: AssignmentProcessor, dialer: ManagerDialer
+    ) -> None:
+        """Exchange messages with the manager. Raises Unavailable or ConnectionError when the session ends."""
+        self._assignment_set.begin_session()
+        link.heartbeat_timestamp, link.on_leader_ack = self._lease.heartbeat_timestamp, intake.record_leader_ack
+        async with asyncio.TaskGroup() as group:
+            logs = LogSender(self._host, agent, group, link.send)
+            group.create_task(
+                link.send_heartbeats(self._describe_node, self._urgent_fields, self._on_description_sent), name="beat"
+            )
+            group.create_task(link.monitor_liveness(lambda: len(self._membership.managers()) > 1), name="listen")
+            group.create_task(self._send_statuses(link), name="send statuses")
+            if self._sharing is not None:
+                group.create_task(self._sharing.locator.serve(link.send), name="shared cache")
+            if self._usage is not None:
+                group.create_task(self._usage.serve(link.send), name="send usage")
+            if self._volumes is not None:
+                group.create_task(self._volumes.serve(link.send), name="send states of volumes")
+            group.create_task(self._ack_endpoints(link, intake), name="confirm service networks")
+            async for message in link.messages():
+                self._handle_message(message, intake, logs, dialer)
+                if isinstance(message, wire.NetworkRequest):
+                    group.create_task(self._handle_doctor_request(message, link, intake), name="network doctor")
+                elif isinstance(message, wire.LoadRequest) and self._usage is not None:
+                    group.create_task(self._handle_load_request(message, link, self._usage), name="tell what tasks use")
+
+    async def _handle_doctor_request(
+        self, request: wire.NetworkRequest, link: ManagerConnection, intake: AssignmentProcessor
+    ) -> None:
+        """Respond to a doctor request, after all earlier assignments have been applied or attempted."""
+        digest = self._assignment_set.digest()
+        await link.send(await build_doctor_report(self._networks, request, digest, intake.wait_applied, self._checkup))
+        if request.digest not in ("", digest):
+            raise SequenceGap("the manager told other assignments than this node holds")
+
+    async def _handle_load_request(
+        self, request: wire.LoadRequest, link: ManagerConnection, usage: UsageReporter
+    ) -> None:
+        await link.send(await usage.measure_load(request))
+
+    def _handle_message(
+        self, message: wire.FromManager, intake: AssignmentProcessor, logs: LogSender, dialer: ManagerDialer
+    ) -> None:
+        match message:
+            case wire.Complete() | wire.Incremental():
+                if intake.receive(message):
+                    dialer.mark_success()
+                    self._membership.set_session_refusal("")
+            case wire.MembershipUpdate():
+                self._membership.apply_update(message)
+                self._networks.rotate_keys(message.network_keys)
+                if self._sharing is not None:
+                    self._sharing.locator.receive(message)
+            case wire.BlobSourceReply() | wire.Recount():
+                if self._sharing is not None:
+                    self._sharing.locator.receive(message)
+            case wire.LogRequest():
+                logs.start(message)
+            case wire.LogMore():
+                logs.grant_credit(message.id)
+            case wire.LogCancel():
+                logs.cancel(message.id)
+            case wire.Drained():
+                self._drainer.receive(message)
+
+    async def _ack_endpoints(self, link: ManagerConnection, intake: AssignmentProcessor) -> None:
+        """Acknowledge service endpoint updates to the manager as they are programmed."""
+        self._drainer.begin_session(link.send)
+        async for sequence in intake.endpoints_applied():
+            await link.send(wire.EndpointsApplied(sequence=sequence))
+
+    async def _send_statuses(self, link: ManagerConnection) -> None:
+        while True:
+            await link.send(await self._outbox.take_batch())
+
+
+def _reraise_cancellation() -> None:
+    """Restore a pending cancellation. In Python 3.11, a TaskGroup that fails while being canceled raises only the failure."""
+    task = asyncio.current_task()
+    if task is not None and task.cancelling():
+        raise asyncio.CancelledError
+
+
+async def _race(*works: Awaitable[object]) -> None:
+    """Wait for the first awaitable to finish, propagate its exception, and cancel the others."""
+    tasks = [asyncio.ensure_future(work) for work in works]
+    try:
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        for task in done:
+            task.result()
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)

@@ -1,0 +1,217 @@
+"""Implements one WebSocket connection to a manager: the handshake, then messages in both directions until either side closes it.
+
+The worker sends heartbeats and the manager responds to them, so a hung or unreachable manager is detected within seconds.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+import struct
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack
+from typing import Any
+
+import aiohttp
+
+from common.aio.timeouts import wait_event
+from common.errors import Unavailable
+from common.identity.client import ManagerClient
+from common.model import NodeDescription
+from common.protocol import wire
+
+SESSION_PATH = "/shoal/v1/session"
+CLOSE_TIMEOUT = aiohttp.ClientWSTimeout(ws_close=0.2)  # seconds
+DESCRIBE_INTERVAL = 5.0  # seconds between checks for changes in the node description
+POLLS_PER_SILENCE_TIMEOUT = 4
+SOLE_MANAGER_TIMEOUT_FACTOR = 5  # tolerate silence this many times longer if there is no other manager
+TCP_ACK_TIMEOUT = 0.2  # seconds, plus 8 round trips, that retransmitted data may stay unacknowledged
+_TCP_INFO_RTT = struct.Struct("68xI")  # tcpi_rtt, in µs
+
+
+class SessionRefused(Unavailable):
+    """Signals that the cluster rejects this node, so trying another manager will not help."""
+
+
+class ManagerConnection:
+    """Represents an established session.
+
+    `welcome` sets the initial heartbeat interval and silence timeout, which the manager may change.
+
+    `heartbeat_timestamp` supplies the timestamp for each heartbeat, and `on_leader_ack` receives those that the leader
+    acknowledges.
+    """
+
+    def __init__(
+        self,
+        address: str,
+        socket: aiohttp.ClientWebSocketResponse,
+        hello: wire.Hello,
+        welcome: wire.Welcome,
+        parts: AsyncExitStack,
+    ) -> None:
+        self.address = address
+        self._heartbeat_interval, self._silence_timeout = welcome.heartbeat, welcome.silence
+        self._heartbeat_now = asyncio.Event()
+        self._initial_description = hello.description
+        self._socket = socket
+        self._exit_stack = parts
+        self._silent_polls = 0  # polls since the last message from the manager
+        self.heartbeat_timestamp: Callable[[], float] = lambda: 0.0
+        self.on_leader_ack: Callable[[float], None] = lambda at: None
+
+    @property
+    def is_responsive(self) -> bool:
+        """Return whether a message arrived within the silence timeout. A session with the only manager outlasts that timeout."""
+        return self._silent_polls <= POLLS_PER_SILENCE_TIMEOUT
+
+    async def close(self) -> None:
+        await self._exit_stack.aclose()
+
+    async def send(self, message: wire.Message) -> None:
+        """Send a message, waiting if the connection is congested. Raises ConnectionError if it is closed."""
+        await self._socket.send_bytes(wire.encode(message))
+
+    async def messages(self) -> AsyncIterator[wire.FromManager]:
+        """Yield the manager's messages.
+
+        When the session closes, raise ConnectionResetError, or SessionRefused if the node was rejected.
+        """
+        while True:
+            frame = await self._socket.receive()
+            if frame.type is aiohttp.WSMsgType.CLOSE and frame.data == aiohttp.WSCloseCode.POLICY_VIOLATION:
+                raise SessionRefused(f"the manager refused the session: {_close_reason(frame)}")
+            if frame.type is not aiohttp.WSMsgType.BINARY:
+                raise ConnectionResetError(f"the manager ended the session: {_close_reason(frame)}")
+            self._silent_polls = 0
+            message = wire.decode_from_manager(frame.data)
+            if isinstance(message, wire.Beat):
+                self._handle_heartbeat(message)
+            else:
+                yield message
+
+    def _handle_heartbeat(self, rhythm: wire.Beat) -> None:
+        if rhythm.at:
+            self.on_leader_ack(rhythm.at)
+        if rhythm.heartbeat:
+            if rhythm.heartbeat < self._heartbeat_interval:
+                self._heartbeat_now.set()
+            self._heartbeat_interval, self._silence_timeout = rhythm.heartbeat, rhythm.silence
+
+    async def send_heartbeats(
+        self,
+        describe: Callable[[], NodeDescription],
+        urgent: Callable[[], object],
+        tell: Callable[[NodeDescription], None],
+    ) -> None:
+        """Send heartbeats, and the node description whenever it changes.
+
+        The description is checked periodically, and at the next heartbeat if the value of `urgent` changes. `tell` receives each
+        description that was sent, starting with the one in the handshake.
+        """
+        loop = asyncio.get_running_loop()
+        told, seen, looked = self._initial_description, None, loop.time()
+        tell(told)
+        while True:
+            self._heartbeat_now.clear()
+            await wait_event(self._heartbeat_interval, self._heartbeat_now)
+            await self.send(wire.Beat(at=self.heartbeat_timestamp()))
+            if urgent() == seen and loop.time() - looked < min(DESCRIBE_INTERVAL, 2.5 * self._silence_timeout):
+                continue
+            seen, looked = urgent(), loop.time()
+            if (now := describe()) != told:
+                told = now
+                await self.send(wire.Report(description=now))
+                tell(now)
+
+    async def monitor_liveness(self, alternative: Callable[[], bool]) -> None:
+        """Raise Unavailable once the manager has been silent for too long.
+
+        The limit is higher if there is no `alternative` manager.
+
+        Polls are counted instead of seconds, so that a worker that was itself stalled does not blame the manager. If the
+        manager's host is down, the kernel closes the connection much sooner, because heartbeats go unacknowledged.
+        """
+        while self._silent_polls < (
+            POLLS_PER_SILENCE_TIMEOUT if alternative() else SOLE_MANAGER_TIMEOUT_FACTOR * POLLS_PER_SILENCE_TIMEOUT
+        ):
+            self._silent_polls += 1
+            _set_tcp_user_timeout(self._socket.get_extra_info("socket"), limited=alternative())
+            await asyncio.sleep(self._silence_timeout / POLLS_PER_SILENCE_TIMEOUT)
+        raise Unavailable(
+            f"nothing was heard of the manager for {self._silent_polls * self._silence_timeout / POLLS_PER_SILENCE_TIMEOUT:.1f} seconds"
+        )
+
+
+def _set_tcp_user_timeout(connection: socket.socket | None, *, limited: bool) -> None:
+    """Set TCP_USER_TIMEOUT to detect a dead host, or restore the kernel default.
+
+    A busy manager is unaffected, as its kernel sends the ACKs.
+    """
+    if connection is not None and connection.family != socket.AF_UNIX:
+        info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_RTT.size)
+        wait = TCP_ACK_TIMEOUT + 8e-6 * _TCP_INFO_RTT.unpack(info)[0] if limited else 0
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(1000 * wait))
+
+
+async def connect_to_manager(
+    address: str, hello: wire.Hello, context: ssl.SSLContext | None, limit: float
+) -> ManagerConnection:
+    """Open a session within `limit` seconds. `address` is unix:///path, or host:port for TLS with `context`.
+
+    Raises SessionRefused, Unavailable, TimeoutError, OSError or aiohttp.ClientError.
+    """
+    parts = AsyncExitStack()
+    try:
+        async with asyncio.timeout(limit):
+            socket = await _open_websocket(address, context, parts)
+            await socket.send_bytes(wire.encode(hello))
+            return ManagerConnection(address, socket, hello, await _receive_welcome(socket), parts)
+    except BaseException:
+        await parts.aclose()
+        raise
+
+
+async def _open_websocket(
+    address: str, context: ssl.SSLContext | None, parts: AsyncExitStack
+) -> aiohttp.ClientWebSocketResponse:
+    client = await parts.enter_async_context(ManagerClient(lambda: context, _create_fail_fast_socket))
+    try:
+        return await parts.enter_async_context(
+            await client.connect_websocket(address, SESSION_PATH, max_msg_size=0, timeout=CLOSE_TIMEOUT)
+        )
+    except aiohttp.WSServerHandshakeError as error:
+        if error.status == 403:
+            raise SessionRefused(
+                "this node is not in the cluster any more: it was removed. "
+                'Use "docker swarm leave --force", then "docker swarm join" to join again'
+            ) from None
+        raise Unavailable(f"the manager refuses this node (status {error.status})") from None
+
+
+def _create_fail_fast_socket(address: tuple[Any, ...]) -> socket.socket:
+    """Create a socket that gives up on an unreachable host after 3 seconds, so that its return is noticed soon.
+
+    A slow host is unaffected.
+    """
+    made = socket.socket(*address[:3])
+    made.setblocking(False)
+    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_SYNCNT, 1)
+    return made
+
+
+async def _receive_welcome(socket: aiohttp.ClientWebSocketResponse) -> wire.Welcome:
+    frame = await socket.receive()
+    if frame.type is not aiohttp.WSMsgType.BINARY:
+        refused = frame.type is aiohttp.WSMsgType.CLOSE and frame.data == aiohttp.WSCloseCode.POLICY_VIOLATION
+        kind = SessionRefused if refused else Unavailable
+        raise kind(f"the manager refused the session: {_close_reason(frame)}")
+    message = wire.decode_from_manager(frame.data)
+    if not isinstance(message, wire.Welcome):
+        raise Unavailable(f"the manager began the session with {type(message).__name__}, not Welcome")
+    return message
+
+
+def _close_reason(frame: aiohttp.WSMessage) -> str:
+    return str(frame.extra or frame.data or "no reason given")

@@ -1,0 +1,34 @@
+"""Builds the description of this node that is reported to the managers."""
+
+from __future__ import annotations
+
+import os
+
+from common.model import NodeDescription
+from common.model.feature_gates import SUPPORTED_FEATURES
+from common.model.node import EngineDescription, NodeResources, Plugin
+from common.model.shared import Platform
+from common.net.local_addresses import connected_subnets
+from common.settings import Settings
+from common.version import NODE_VERSION
+from worker.host import host
+
+_PLUGINS = {
+    "Log": ("json-file", "local", "none"),
+    "Network": ("bridge", "host", "null", "overlay"),
+    "Volume": ("local",),
+}
+
+
+def describe_local_node(settings: Settings) -> NodeDescription:
+    labels = dict(label.partition("=")[::2] for label in settings.labels)
+    plugins = [Plugin(type=kind, name=name) for kind, names in _PLUGINS.items() for name in names]
+    return NodeDescription(
+        hostname=host.hostname(),
+        platform=Platform(architecture=host.architecture(), os="linux"),
+        resources=NodeResources(nano_cpus=(os.cpu_count() or 1) * 1_000_000_000, memory_bytes=host.memory_bytes()),
+        subnets=connected_subnets(),
+        engine=EngineDescription(engine_version=NODE_VERSION, labels=labels, plugins=plugins),
+        task_fields=SUPPORTED_FEATURES,
+        open=settings.managers_reach == "all",
+    )

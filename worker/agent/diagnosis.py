@@ -1,0 +1,59 @@
+"""Responds to a manager's doctor requests, which cover this node's network or the whole node."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Sequence
+
+from msgspec.structs import replace
+
+from common.errors import ShoalError
+from common.protocol.checkup import Finding
+from common.protocol.doctor import Difference
+from common.protocol.wire import NetworkReport, NetworkRequest
+from worker.network.base import Networks
+
+NETWORK_CHECK_TIMEOUT = 45.0  # seconds, in a whole-node check; managers give up after 60
+
+
+async def build_doctor_report(
+    networks: Networks,
+    request: NetworkRequest,
+    digest: str,
+    settled: Callable[[], Awaitable[object]],
+    checkup: Callable[[bool], Awaitable[Sequence[Finding]]],
+) -> NetworkReport:
+    """Build the report once earlier assignments have `settled`. A whole-node check responds even if the network check hangs."""
+    if not request.whole:
+        await settled()
+        return await build_network_report(networks, request, digest)
+    began = time.time()
+    findings = await checkup(request.repair)
+    try:
+        async with asyncio.timeout(NETWORK_CHECK_TIMEOUT):
+            await settled()
+            answer = await build_network_report(networks, request, digest)
+    except TimeoutError:
+        answer = NetworkReport(
+            id=request.id, error=f"its network could not be examined within {NETWORK_CHECK_TIMEOUT:.0f} seconds"
+        )
+    return replace(answer, findings=[*findings], began=began, ended=time.time())
+
+
+async def build_network_report(networks: Networks, request: NetworkRequest, digest: str) -> NetworkReport:
+    """Diagnose the networks. `digest` identifies the assignments that the worker held when the request arrived."""
+    try:
+        names, found = await networks.diagnose(request.networks, repair=request.repair)
+    except (ShoalError, OSError) as error:
+        return NetworkReport(id=request.id, error=f"its network cannot be examined: {error}")
+    return NetworkReport(
+        id=request.id, networks=[*names], differences=[*_check_assignment_digest(request, digest), *found]
+    )
+
+
+def _check_assignment_digest(request: NetworkRequest, digest: str) -> list[Difference]:
+    if request.digest in ("", digest):
+        return []
+    text = "this node's assignments are not those that its manager sent: its next session brings them again"
+    return [Difference(thing="assignments", text=text)]

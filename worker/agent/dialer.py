@@ -1,0 +1,128 @@
+"""Connects to a manager: the local one first, then the others in random order, until one accepts the session.
+
+Attempts are staggered and overlap, and the first to succeed wins. A slow attempt is not abandoned: a manager that all nodes
+reconnect to simultaneously is slow, and would be slower still if they kept retrying.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+
+import aiohttp
+import msgspec
+import structlog
+
+from common.aio.backoff import Backoff
+from common.errors import ShoalError
+from worker.agent.connection import ManagerConnection
+
+STAGGER_DELAY = 0.25  # seconds before the next manager is tried in parallel
+HANDSHAKE_TIMEOUT = 30.0  # seconds
+RETRY_BACKOFF = (0.05, 2.0)  # initial and maximum seconds between rounds
+SESSION_ERRORS = (ShoalError, OSError, aiohttp.ClientError, msgspec.MsgspecError)
+
+ConnectFunction = Callable[[str, float], Awaitable[ManagerConnection]]  # address, timeout in seconds
+DialAttempts = dict[str, asyncio.Task[ManagerConnection | None]]  # by address
+
+log = structlog.get_logger()
+
+
+class ManagerDialer:
+    """Establishes sessions. `managers` returns the addresses in order of preference, and `open` connects to one."""
+
+    def __init__(self, managers: Callable[[], Sequence[str]], open: ConnectFunction) -> None:
+        self._managers = managers
+        self._connect = open
+        self._previous_manager = ""  # manager of the previous session
+        self._backoff = Backoff(*RETRY_BACKOFF, 1.5)
+        self._logged_error = ""
+
+    def mark_success(self) -> None:
+        """Reset the backoff, because the current session has proved to work."""
+        self._backoff.reset()
+        self._logged_error = ""
+
+    async def dial(self) -> ManagerConnection:
+        """Return a connection to any manager, retrying indefinitely."""
+        # jitter: a failed manager's workers all reconnect together
+        await asyncio.sleep(self._backoff.delay * random.random())
+        tries: DialAttempts = {}
+        try:
+            while (link := await self._dial_round(tries)) is None:
+                self._backoff.next_delay()
+            self._backoff.next_delay()  # undone by mark_success
+            self._previous_manager = link.address
+            return link
+        finally:
+            await _cancel_attempts(tries.values())
+
+    async def _dial_round(self, tries: DialAttempts) -> ManagerConnection | None:
+        """Start an attempt for each manager that has none, then back off. Return the first connection made in that time, if any."""
+        for address in order_managers(self._managers(), self._previous_manager):
+            if address not in tries:
+                tries[address] = asyncio.create_task(self._try_connect(address), name="dial a manager")
+                if (link := await _first_connection(tries, STAGGER_DELAY, tries[address])) is not None:
+                    return link
+        pause = self._backoff.delay * random.uniform(0.5, 1.0)
+        if tries:
+            return await _first_connection(tries, pause)
+        await asyncio.sleep(pause)
+        return None
+
+    async def _try_connect(self, address: str) -> ManagerConnection | None:
+        try:
+            return await self._connect(address, HANDSHAKE_TIMEOUT)
+        except SESSION_ERRORS as error:
+            self._log_failure(address, error)
+            return None
+
+    def _log_failure(self, address: str, error: Exception) -> None:
+        """Log each distinct error once as a warning.
+
+        Connection failures are expected: the local manager starts in parallel with the worker.
+        """
+        reason = str(error) or type(error).__name__
+        tell = log.warning if isinstance(error, ShoalError) and reason != self._logged_error else log.debug
+        tell("no session", manager=address, error=reason)
+        if isinstance(error, ShoalError):
+            self._logged_error = reason
+
+
+async def _first_connection(
+    tries: DialAttempts, seconds: float, newest: asyncio.Task[ManagerConnection | None] | None = None
+) -> ManagerConnection | None:
+    """Return the first connection made within `seconds`, or None on timeout or once `newest` fails.
+
+    Remove finished attempts from `tries`.
+    """
+    end = asyncio.get_running_loop().time() + seconds
+    while tries and (newest is None or not newest.done()):
+        left = end - asyncio.get_running_loop().time()
+        done, _ = await asyncio.wait(tries.values(), timeout=left, return_when=asyncio.FIRST_COMPLETED)
+        if not done:
+            break
+        for address in [address for address, task in tries.items() if task.done()]:
+            if (link := tries[address].result()) is not None:
+                del tries[address]
+                return link
+            del tries[address]
+    return None
+
+
+async def _cancel_attempts(tries: Iterable[asyncio.Task[ManagerConnection | None]]) -> None:
+    tasks = [*tries]
+    for task in tasks:
+        task.cancel()
+    for result in await asyncio.gather(*tasks, return_exceptions=True):
+        if isinstance(result, ManagerConnection):
+            await result.close()
+
+
+def order_managers(managers: Sequence[str], lost: str) -> list[str]:
+    """Put the local manager first and shuffle the others, but move `lost`, whose session just ended, to the end."""
+    others = [address for address in managers if not address.startswith("unix://")]
+    random.shuffle(others)
+    own = [address for address in managers if address.startswith("unix://")]
+    return sorted([*own, *others], key=lambda address: address == lost)

@@ -1,0 +1,85 @@
+"""Waits, before a task is stopped, until no node in the cluster routes new connections to it.
+
+This node already knows that the task is leaving its services: the stop arrived in the same message, or the node itself reported a
+restart. It asks the manager (wire.Drain) whether all other nodes have caught up. If there is no manager, or no response within
+DRAIN_TIMEOUT, the task is stopped anyway.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+from common.aio.singleflight import Singleflight
+from common.protocol import wire
+
+DRAIN_TIMEOUT = 6.0  # seconds; longer than managers take to respond
+
+Send = Callable[[wire.Message], Awaitable[None]]
+
+
+class ConnectionDrainer:
+    """Sends drain requests. `caught_up` waits until this node has programmed its endpoints, and `sent` until its statuses are sent."""
+
+    def __init__(self, caught_up: Callable[[], Awaitable[None]], sent: Callable[[], Awaitable[None]]) -> None:
+        self._wait_programmed = caught_up
+        self._wait_statuses_sent = sent
+        self._requests = Singleflight(self._request_drain)
+        self._send: Send | None = None
+        self._in_session = asyncio.Event()
+        self._left_cluster = False
+        self._last_request_unanswered = False
+        self._request_id = 0
+        self._response: asyncio.Future[bool] | None = None
+
+    def begin_session(self, send: Send) -> None:
+        self._send, self._left_cluster = send, False
+        self._in_session.set()
+
+    def leave_cluster(self) -> None:
+        """Skip drain requests until the next session, because the node is leaving its cluster."""
+        self._left_cluster = True
+
+    def end_session(self) -> None:
+        self._send = None
+        self._in_session.clear()
+        self._resolve_request(False)
+
+    def receive(self, message: wire.Drained) -> None:
+        if message.id == self._request_id:
+            self._resolve_request(True)
+
+    async def wait_drained(self) -> None:
+        """Wait until no node routes new connections to the tasks that were ordered to stop, or reported, before this call."""
+        await self._wait_programmed()
+        if not self._left_cluster:
+            await self._requests.join()
+
+    async def _request_drain(self) -> None:
+        if self._last_request_unanswered and self._send is None:  # no manager has connected since
+            return
+        self._last_request_unanswered = True
+        with suppress(TimeoutError):
+            async with asyncio.timeout(DRAIN_TIMEOUT):
+                while not await self._send_request():
+                    await self._in_session.wait()
+                self._last_request_unanswered = False
+
+    async def _send_request(self) -> bool:
+        """Send one request. Return False if there is no session, or if it ends before the response."""
+        await self._wait_statuses_sent()
+        if (send := self._send) is None:
+            return False
+        self._request_id += 1
+        self._response = asyncio.get_running_loop().create_future()
+        try:
+            await send(wire.Drain(id=self._request_id))
+        except ConnectionError:
+            self._resolve_request(False)
+            self._in_session.clear()  # the session is about to end
+        return await self._response
+
+    def _resolve_request(self, answer: bool) -> None:
+        if self._response is not None and not self._response.done():
+            self._response.set_result(answer)

@@ -1,0 +1,110 @@
+"""Executes the reconciler's actions with bounded concurrency, and reports each result as an event.
+
+The reconciler orders each task's actions by issuing one at a time. Stop and remove are retried until they succeed, so that no
+container is leaked. The other actions are attempted once, and their error is reported.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Awaitable, Callable
+
+import structlog
+from structlog.contextvars import bound_contextvars
+
+from common.aio.backoff import Backoff
+from common.errors import ShoalError
+from common.protocol.wire import Assignments
+from worker.agent.actions import ActionKind, ActionResult, TaskAction
+from worker.agent.base import ObservedContainer, TaskHost
+from worker.agent.metrics import SessionMetrics
+
+STARTS_PER_CPU = 4
+RETRY_BACKOFF = (0.5, 30.0)  # initial and maximum seconds, for stop and remove
+
+log = structlog.get_logger()
+
+
+class Executor:
+    """Runs actions in the caller's TaskGroup and passes each result to `report`.
+
+    `drained` is awaited before a task is stopped. It returns once no new connections are routed to the task.
+    """
+
+    def __init__(
+        self,
+        host: TaskHost,
+        group: asyncio.TaskGroup,
+        assignments: Callable[[], Assignments],
+        report: Callable[[ActionResult], None],
+        drained: Callable[[], Awaitable[None]],
+        measures: SessionMetrics | None = None,
+    ) -> None:
+        self._host = host
+        self._group = group
+        self._assignments = assignments
+        self._report = report
+        self._wait_drained = drained
+        self._metrics = measures or SessionMetrics()
+        self._start_slots = asyncio.Semaphore(STARTS_PER_CPU * (os.cpu_count() or 1))
+
+    def submit(self, action: TaskAction) -> None:
+        self._group.create_task(self._run(action), name=f"{action.kind} task {action.task_id}")
+
+    async def _run(self, action: TaskAction) -> None:
+        """Execute the action with the task and service IDs bound to all log entries."""
+        task = action.task or self._assignments().tasks.get(action.task_id)
+        about = {"task": action.task_id, "service": task.service_id} if task else {"task": action.task_id}
+        with bound_contextvars(**about):
+            await self._execute_and_report(action)
+
+    async def _execute_and_report(self, action: TaskAction) -> None:
+        if action.kind in (ActionKind.STOP, ActionKind.REMOVE):
+            self._report(ActionResult(action=action, seen=await self._retry_until_done(action)))
+            return
+        try:
+            async with self._start_slots:
+                seen = await self._execute_timed(action)
+        except (ShoalError, OSError) as error:
+            log.warning("task failed", action=action.kind, error=str(error))
+            self._report(ActionResult(action=action, error=str(error) or type(error).__name__))
+        else:
+            self._report(ActionResult(action=action, seen=seen))
+
+    async def _retry_until_done(self, action: TaskAction) -> ObservedContainer | None:
+        backoff = Backoff(*RETRY_BACKOFF)
+        while True:
+            try:
+                return await self._execute_timed(action)
+            except (ShoalError, OSError) as error:
+                log.warning("will try again", action=action.kind, error=str(error), seconds=backoff.delay)
+            await asyncio.sleep(backoff.next_delay())
+
+    async def _execute_timed(self, action: TaskAction) -> ObservedContainer | None:
+        begin, outcome = time.perf_counter(), "failed"
+        try:
+            seen = await self._execute(action)
+            outcome = "done"
+            return seen
+        finally:
+            self._metrics.record_action(action.kind, outcome, time.perf_counter() - begin)
+
+    async def _execute(self, action: TaskAction) -> ObservedContainer | None:
+        match action.kind:
+            case ActionKind.PREPARE:
+                assert action.task is not None
+                return await self._host.prepare(action.task, self._assignments())
+            case ActionKind.START:
+                return await self._host.start(action.task_id)
+            case ActionKind.RENEW:
+                assert action.task is not None
+                assigned = self._assignments()
+                return await self._host.refresh_files(assigned.tasks.get(action.task_id, action.task), assigned)
+            case ActionKind.STOP:
+                await self._wait_drained()
+                return await self._host.stop(action.task_id)
+            case ActionKind.REMOVE:
+                await self._host.remove(action.task_id)
+                return None

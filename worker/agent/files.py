@@ -1,0 +1,205 @@
+"""Provides secrets and configs as files, on one tmpfs per task in the state directory.
+
+Each file is bind-mounted into the container.
+
+The data is never written to disk. Like the container, the tmpfs survives a daemon restart. It is removed with the task.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import os
+import shutil
+import signal
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import BinaryIO
+
+from common.errors import InvalidArgument, NotFound
+from common.fs.durable import ensure_private_dir
+from common.model import Config, ContainerSpec, NodeDescription, Secret, Task
+from common.model.service import FileTarget
+from common.model.shared import Mount
+from common.protocol.wire import Assignments
+from worker.agent.templates import TemplateContext, build_template_context
+from worker.agent.translate import container_spec
+from worker.runtime.syscalls import MNT_DETACH, MS_NODEV, MS_NOEXEC, MS_NOSUID, mount, unmount
+
+SECRETS_DIR = "/run/secrets"
+_SIGNAL_PENDING_MARKER = "news"  # exists while the task has not been signaled about changed files
+FILE_LEASE_TIMEOUT = 5.0  # seconds to wait for readers; some applications never close the file
+_FILE_LEASE_POLL_INTERVAL = 0.001  # seconds
+
+
+@dataclass(frozen=True)
+class TaskFile:
+    """Describes one secret or config file: its path in the container, its owner and mode (`target`), and its content."""
+
+    target: FileTarget
+    path: str
+    data: bytes
+
+
+class TaskFiles:
+    """Manages tasks' secret and config files. `folder` holds one mount point per task that has any."""
+
+    def __init__(self, folder: Path) -> None:
+        self._directory = folder
+
+    def write(self, task: Task, assignments: Assignments, node: NodeDescription) -> list[Mount]:
+        """Create the task's files and return their mounts. This blocks briefly. Raises NotFound or InvalidArgument."""
+        files = list(task_files(task, assignments, node))
+        if not files:
+            return []
+        place = self._directory / task.id
+        self.remove(task.id)
+        ensure_private_dir(self._directory)
+        place.mkdir(mode=0o700)
+        mount("tmpfs", str(place), "tmpfs", MS_NOSUID | MS_NODEV | MS_NOEXEC, "mode=0700")
+        return [_create_file(place / str(number), file) for number, file in enumerate(files)]
+
+    async def refresh(self, task: Task, assignments: Assignments, node: NodeDescription) -> bool:
+        """Rewrite changed files in place.
+
+        Return whether the task must be signaled, which stays true across restarts until `mark_signaled`.
+        """
+        place = self._directory / task.id
+        for number, file in enumerate(task_files(task, assignments, node)):
+            path = place / str(number)
+            if path.read_bytes() != file.data:
+                (place / _SIGNAL_PENDING_MARKER).touch()
+                await _overwrite(path, file.data)
+        return (place / _SIGNAL_PENDING_MARKER).exists()
+
+    def mark_signaled(self, task_id: str) -> None:
+        """Record that the task has been signaled about its changed files."""
+        (self._directory / task_id / _SIGNAL_PENDING_MARKER).unlink(missing_ok=True)
+
+    def remove(self, task_id: str) -> None:
+        """Remove the task's files, if it has any."""
+        place = self._directory / task_id
+        while os.path.ismount(place):
+            unmount(str(place), MNT_DETACH)
+        if place.exists():
+            shutil.rmtree(place)
+
+    def task_ids(self) -> list[str]:
+        """Return the IDs of the tasks that have files."""
+        return [path.name for path in self._directory.iterdir()] if self._directory.exists() else []
+
+
+def _create_file(path: Path, file: TaskFile) -> Mount:
+    fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    try:
+        os.write(fd, file.data)
+        os.fchown(fd, _parse_owner_id(file.target.uid), _parse_owner_id(file.target.gid))
+        os.fchmod(fd, file.target.mode & 0o7777)
+    finally:
+        os.close(fd)
+    return Mount(type="bind", source=str(path), target=file.path, read_only=True)
+
+
+async def _overwrite(path: Path, data: bytes) -> None:
+    """Overwrite the file in place. The bind mount pins its inode, so the container would not see a replacement."""
+    with path.open("r+b", buffering=0) as file:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(FILE_LEASE_TIMEOUT):
+                await _acquire_write_lease(file)
+        file.write(data)
+        file.truncate(len(data))
+
+
+async def _acquire_write_lease(file: BinaryIO) -> None:
+    """Wait until no other process has the file open. Later opens block until it is closed here, so readers never see a partial write."""
+    # a lease break sends SIGIO by default, which would kill the daemon
+    fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
+    while True:
+        with suppress(OSError):
+            fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+            return
+        await asyncio.sleep(_FILE_LEASE_POLL_INTERVAL)
+
+
+def _parse_owner_id(text: str) -> int:
+    if not text.isdigit():
+        raise InvalidArgument(f"owner {text!r} of a secret or config must be a number")
+    return int(text)
+
+
+def task_files(task: Task, assignments: Assignments, node: NodeDescription) -> Iterator[TaskFile]:
+    """Yield the files that the task's spec requests, with templates expanded. This does no I/O."""
+    spec = container_spec(task)
+    secrets = {
+        ref.secret_id: _get_assigned(assignments.secrets, ref.secret_id, "secret", ref.secret_name)
+        for ref in spec.secrets
+    }
+    configs = {
+        ref.config_id: _get_assigned(assignments.configs, ref.config_id, "config", ref.config_name)
+        for ref in spec.configs
+    }
+    render = _Renderer(task, spec, node, secrets, configs)
+    for ref in spec.secrets:
+        target = ref.file or FileTarget(name=ref.secret_name)
+        yield TaskFile(target, os.path.join(SECRETS_DIR, target.name), render.render(secrets[ref.secret_id]))
+    for config in spec.configs:
+        if config.runtime is not None:
+            continue
+        target = config.file or FileTarget(name=config.config_name)
+        yield TaskFile(target, os.path.join("/", target.name), render.render(configs[config.config_id]))
+
+
+def _get_assigned(assigned: Mapping[str, Secret | Config], id: str, kind: str, name: str) -> Secret | Config:
+    if id not in assigned:
+        raise NotFound(f"{kind} {name or id} is not assigned to this node", (kind, name or id))
+    return assigned[id]
+
+
+@dataclass(frozen=True)
+class _Renderer:
+    """Expands the templates in one task's secrets and configs, which can include each other by target name."""
+
+    task: Task
+    spec: ContainerSpec
+    node: NodeDescription
+    secrets: Mapping[str, Secret | Config]
+    configs: Mapping[str, Secret | Config]
+
+    def render(self, file: Secret | Config) -> bytes:
+        templating = file.spec.templating
+        if templating is None or not templating.name:
+            return file.spec.data
+        if templating.name != "golang":
+            raise InvalidArgument(f"template driver {templating.name!r} is not known: use golang")
+        return self._context.expand(_decode_text(file)).encode()
+
+    @cached_property
+    def _context(self) -> TemplateContext:
+        env = dict(line.split("=", 1) for line in reversed(self.spec.env) if "=" in line)
+        functions = {
+            "env": lambda name: env.get(name, ""),
+            "secret": self._include_secret,
+            "config": self._include_config,
+        }
+        return build_template_context(self.task, self.node, functions)
+
+    def _include_secret(self, target: str) -> str:
+        ids = (ref.secret_id for ref in self.spec.secrets if ref.file is not None and ref.file.name == target)
+        return self._raw_text(self.secrets, next(ids, ""), "secret", target)
+
+    def _include_config(self, target: str) -> str:
+        ids = (ref.config_id for ref in self.spec.configs if ref.file is not None and ref.file.name == target)
+        return self._raw_text(self.configs, next(ids, ""), "config", target)
+
+    def _raw_text(self, files: Mapping[str, Secret | Config], id: str, kind: str, target: str) -> str:
+        return _decode_text(_get_assigned(files, id, kind, target))
+
+
+def _decode_text(file: Secret | Config) -> str:
+    try:
+        return file.spec.data.decode()
+    except UnicodeDecodeError:
+        raise InvalidArgument(f"{file.spec.name} is a template, or part of one, but no UTF-8 text") from None

@@ -1,0 +1,139 @@
+"""Runs post_start and pre_stop hooks in a task's container, with the failure semantics of `docker compose`.
+
+Pending hooks are stored in the container's annotations, so they are known after a daemon restart. A task is not healthy until its
+post_start hooks finish, and fails if one of them does. If a pre_stop hook fails, the container keeps running: a user gets the
+error, while a manager's stop is retried until the container's stop timeout and then proceeds anyway.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+import structlog
+
+from common.errors import Conflict
+from common.model import ContainerSpec
+from common.model.service import Hook
+from worker.engine.bundle.exec_spec import ExecRequest
+from worker.engine.container.container import Container
+from worker.engine.lifecycle.commands import run_container_command
+from worker.engine.lifecycle.stopping import DEFAULT_STOP_TIMEOUT
+from worker.host.node import Engine
+
+POST_START_ANNOTATION, PRE_STOP_ANNOTATION = "shoal.post-start", "shoal.pre-stop"
+POST_START_DONE_ANNOTATION = (
+    "shoal.post-start.ran"  # start time of the run that completed the hooks, then the hooks; later runs repeat them
+)
+POST_START_EVENT = "post_start"  # published when the post_start hooks finish
+
+log = structlog.get_logger()
+
+
+def _run_id(container: Container) -> str:
+    return container.state.started_at.isoformat() if container.state.started_at else ""
+
+
+def _pending_post_start(container: Container) -> str:
+    """Return the encoded post_start hooks that have not yet completed in the container's current run."""
+    notes = container.host.annotations
+    run, _, commands = notes.get(POST_START_DONE_ANNOTATION, "").partition(" ")
+    return notes.get(POST_START_ANNOTATION, "" if run == _run_id(container) else commands)
+
+
+def hook_annotations(spec: ContainerSpec) -> dict[str, str]:
+    both = {POST_START_ANNOTATION: spec.post_start, PRE_STOP_ANNOTATION: spec.pre_stop}
+    return {name: msgspec.json.encode(hooks).decode() for name, hooks in both.items() if hooks}
+
+
+class LifecycleHooks:
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._failures: dict[str, str] = {}  # by container ID
+        self._stop_deadlines: dict[str, float] = {}  # by container ID: how long hooks may delay the stop
+
+    def is_post_start_pending(self, container: Container) -> bool:
+        """Return whether post_start hooks have yet to complete."""
+        return container.running and bool(_pending_post_start(container))
+
+    def get_failure(self, container: Container) -> str:
+        return self._failures.get(container.id, "")
+
+    def clear_state(self, container_id: str) -> None:
+        self._failures.pop(container_id, None)
+        self._stop_deadlines.pop(container_id, None)
+
+    def recover(self, container: Container) -> None:
+        """Fail the task if a daemon restart interrupted its post_start hooks, because their effect is unknown."""
+        if self.is_post_start_pending(container):
+            self._failures[container.id] = "the daemon ended before the post_start commands were through"
+
+    def launch_post_start(self, container: Container) -> None:
+        """Start the post_start hooks in the background, so that they do not block a stop."""
+        if self.is_post_start_pending(container):
+            self._engine.containers.spawn_background(f"post_start of {container.name}", self.run_post_start(container))
+
+    async def run_post_start(self, container: Container) -> None:
+        run, commands = _run_id(container), _pending_post_start(container)
+        problem = await self._run_all(container, POST_START_ANNOTATION, commands)
+        if not container.running or run != _run_id(container) or (problem and container.state.manually_stopped):
+            return  # stopped while the hooks ran
+        if problem:
+            self._failures[container.id] = problem
+        else:
+            notes = {name: text for name, text in container.host.annotations.items() if name != POST_START_ANNOTATION}
+            notes |= {POST_START_DONE_ANNOTATION: f"{run} {commands}"} if commands else {}
+            container.set_record(host=msgspec.structs.replace(container.host, annotations=notes))
+        self._engine.events.publish("container", POST_START_EVENT, container.id, container.event_attributes)
+
+    async def run_pre_stop(self, container: Container) -> None:
+        """Run the pre_stop hooks for a manager's stop. Raises Conflict if one fails and there is still time to retry."""
+        limit = self._stop_deadlines.setdefault(container.id, _pre_stop_deadline(container))
+        if problem := await self._run_pre_stop_until(container, limit):
+            if asyncio.get_running_loop().time() < limit:
+                raise Conflict(f"not stopped yet: {problem}", ("container", container.id))
+            log.warning("stopped in spite of its pre_stop commands", container=container.name, reason=problem)
+
+    async def run_manual_pre_stop(self, container: Container) -> None:
+        """Run the pre_stop hooks for a user's stop. Raises Conflict if one fails."""
+        if problem := await self._run_pre_stop_until(container, _pre_stop_deadline(container)):
+            raise Conflict(f"not stopped: {problem}", ("container", container.id))
+
+    async def _run_pre_stop_until(self, container: Container, limit: float) -> str:
+        """Run the pre_stop hooks until `limit`. Return the error that prevents the stop, or ""."""
+        commands = container.host.annotations.get(PRE_STOP_ANNOTATION)
+        if not commands or not container.running or self.get_failure(container):
+            return ""
+        try:
+            async with asyncio.timeout_at(limit):
+                problem = await self._run_all(container, PRE_STOP_ANNOTATION, commands)
+        except TimeoutError:
+            problem = "the pre_stop commands took too long"
+        return problem if container.running else ""
+
+    async def _run_all(self, container: Container, name: str, commands: str) -> str:
+        """Run the hooks in order. Return the first error, or ""."""
+        try:
+            hooks = msgspec.json.decode(commands, type=list[Hook])
+        except msgspec.DecodeError as error:
+            return f"annotation {name} cannot be read: {error}"
+        for hook in hooks:
+            if problem := await self._run_hook(container, hook):
+                words = " ".join(hook.command)
+                return f"{name.removeprefix('shoal.').replace('-', '_')} command {words!r} {problem}"
+        return ""
+
+    async def _run_hook(self, container: Container, hook: Hook) -> str:
+        wish = ExecRequest(
+            cmd=hook.command,
+            user=hook.user,
+            privileged=hook.privileged,
+            working_dir=hook.working_dir,
+            env=hook.env,
+        )
+        return await run_container_command(self._engine.execs, container, wish)
+
+
+def _pre_stop_deadline(container: Container) -> float:
+    """Return the deadline, in event loop time, for pre_stop hooks that start now."""
+    return asyncio.get_running_loop().time() + max(container.config.stop_timeout or 0, DEFAULT_STOP_TIMEOUT)

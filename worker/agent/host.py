@@ -1,0 +1,245 @@
+"""Implements TaskHost on top of the container engine."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+
+import msgspec
+
+from common.errors import Conflict, NotFound
+from common.model import PortConfig, Task
+from common.protocol.wire import Assignments
+from worker.agent import translate
+from worker.agent.anonymous_volumes import SlotVolumes
+from worker.agent.base import ContainerPhase, ObservedContainer
+from worker.agent.description import describe_local_node
+from worker.agent.exit_message import read_exit_message
+from worker.agent.files import TaskFiles
+from worker.agent.hooks import POST_START_EVENT, LifecycleHooks
+from worker.agent.images import ensure_task_images
+from worker.agent.manual_stop import ManualStops
+from worker.agent.naming import claim_container_name
+from worker.agent.task_volumes import TaskVolumes
+from worker.agent.templates import build_template_context, task_name
+from worker.engine.container.container import TASK_LABEL, Container
+from worker.host.node import Engine
+from worker.runtime.base import LogReader
+from worker.storage.fencing.lease import VolumeLease
+
+# events that change the observed state, besides health_status
+STATE_CHANGE_EVENTS = (
+    "start",
+    "die",
+    "destroy",
+    POST_START_EVENT,
+)
+
+
+class ContainerHost:
+    """Manages task containers, which it identifies by label. Call `observe` before any other method."""
+
+    def __init__(self, engine: Engine, lease: VolumeLease, volumes: TaskVolumes | None = None) -> None:
+        self._engine = engine
+        self._lease = lease
+        self._volumes = volumes
+        self._containers = engine.containers
+        self._hooks = LifecycleHooks(engine)
+        self._manual_stops = ManualStops(self._hooks)
+        self._slot_volumes = SlotVolumes(engine.containers, engine.volumes)
+        self._files = TaskFiles(engine.settings.state / "tasks")
+        self._container_ids: dict[str, str] = {}
+        self._observed_at_ns = 0
+
+    async def observe(self) -> Mapping[str, ObservedContainer]:
+        self._observed_at_ns = time.time_ns()
+        self._container_ids = {
+            container.labels[TASK_LABEL]: container.id
+            for container in self._containers.list()
+            if TASK_LABEL in container.labels
+        }
+        for task_id in self._files.task_ids():
+            if task_id not in self._container_ids:
+                self._files.remove(task_id)
+        for id in self._container_ids.values():
+            self._hooks.recover(self._containers.get(id))
+        return {task_id: self._inspect(id) for task_id, id in self._container_ids.items()}
+
+    async def prepare(self, task: Task, assignments: Assignments) -> ObservedContainer:
+        if task.id in self._container_ids:
+            return self._inspect(self._container_ids[task.id])
+        await ensure_task_images(self._engine, task, assignments)
+        task = _with_networks(task, assignments)
+        for attachment in task.networks_attachments:
+            if attachment.network is not None and attachment.network.spec.driver not in ("host", "null"):
+                await self._engine.networks.ensure_network(attachment.network, patient=True)
+        node = describe_local_node(self._engine.settings)
+        mine = build_template_context(task, node)
+        host_config = translate.host_config(task, mine)
+        if self._volumes is not None:
+            mounts = host_config.mounts or ()
+            await self._volumes.ensure_ready(task, [mount.source for mount in mounts if mount.type == "volume"])
+        files = self._files.write(task, assignments, node)
+        try:
+            container = await self._containers.create(
+                task_name(task),
+                translate.container_config(task, mine),
+                host_config,
+                translate.networking_config(task),
+                files,
+                self._slot_volumes.find_inheritance(task, assignments),
+            )
+        except BaseException:
+            self._files.remove(task.id)
+            raise
+        self._container_ids[task.id] = container.id
+        if self._volumes is not None:
+            self._volumes.request_report()
+        return self._inspect(container.id)
+
+    async def start(self, task_id: str) -> ObservedContainer:
+        id = self._container_id(task_id)
+        container = self._containers.get(id)
+        if self._volumes is not None:
+            await self._volumes.wait_for_predecessor(container)
+        await self._lease.admit_task(container)
+        claim_container_name(self._containers, container)
+        if await self._containers.start(id):
+            self._hooks.launch_post_start(container)
+        await self._lease.kill_if_expired(container)
+        return await self._with_exit_message(self._inspect(id))
+
+    async def refresh_files(self, task: Task, assignments: Assignments) -> ObservedContainer:
+        id = self._container_id(task.id)
+        if await self._files.refresh(task, assignments, describe_local_node(self._engine.settings)):
+            with suppress(Conflict):  # not running: it reads the files when it starts
+                await self._containers.kill(id, translate.container_spec(task).on_change)
+            self._files.mark_signaled(task.id)
+        return await self._with_exit_message(self._inspect(id))
+
+    async def stop(self, task_id: str) -> ObservedContainer | None:
+        try:
+            container = self._containers.get(self._container_id(task_id))
+            async with container.lock:
+                pass  # let a start in progress finish, so that it can be stopped
+            await self._hooks.run_pre_stop(container)
+            await self._containers.stop_permanently(container.id)
+            return await self._with_exit_message(self._inspect(self._container_id(task_id)))
+        except NotFound:
+            return None
+
+    async def remove(self, task_id: str) -> None:
+        if (id := self._container_ids.get(task_id)) is not None:
+            with suppress(NotFound):
+                await self._slot_volumes.remove_container(self._containers.get(id))
+            self._container_ids.pop(task_id, None)
+            self._hooks.clear_state(id)
+        self._files.remove(task_id)
+
+    async def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:
+        """Follow the engine's events. If the subscription falls behind, rescan all containers."""
+        since = self._observed_at_ns
+        while True:
+            async for event in self._engine.events.subscribe(since_nano=since):
+                task_id = event.actor.attributes.get(TASK_LABEL, "")
+                if task_id and (event.action in STATE_CHANGE_EVENTS or event.action.startswith("health_status")):
+                    seen = self._try_inspect(task_id, event.actor.id)
+                    yield task_id, await self._with_exit_message(seen) if seen is not None else None
+            since = time.time_ns()
+            for task_id, id in list(self._container_ids.items()):
+                yield task_id, self._try_inspect(task_id, id)
+            await asyncio.sleep(0)
+
+    def on_manual_stop(self, lead: Callable[[str, ObservedContainer], Awaitable[None]]) -> None:
+        async def report_state(container: Container) -> None:
+            with suppress(NotFound):
+                await lead(container.labels[TASK_LABEL], self._inspect(container.id))
+
+        def wrap_stop(container: Container) -> AbstractAsyncContextManager[None]:
+            ours = self._container_ids.get(container.labels.get(TASK_LABEL, "")) == container.id
+            return self._manual_stops.stopping(container, report_state) if ours and container.running else nullcontext()
+
+        self._containers.set_stop_hook(wrap_stop)
+
+    def log(self, container_id: str) -> LogReader:
+        return self._containers.logs(container_id)
+
+    def _container_id(self, task_id: str) -> str:
+        if task_id not in self._container_ids:
+            raise NotFound(f"task {task_id} has no container", ("task", task_id))
+        return self._container_ids[task_id]
+
+    def _try_inspect(self, task_id: str, id: str) -> ObservedContainer | None:
+        try:
+            return self._inspect(id)
+        except NotFound:
+            if self._container_ids.get(task_id) == id:
+                del self._container_ids[task_id]
+            return None
+
+    async def _with_exit_message(self, seen: ObservedContainer) -> ObservedContainer:
+        """Add the exit message to the state of a container that has failed or is unhealthy."""
+        if seen.phase is not ContainerPhase.EXITED and seen.health != "unhealthy":
+            return seen
+        try:
+            container = self._containers.get(seen.container_id)
+            return msgspec.structs.replace(
+                seen, last_words=await read_exit_message(container.state, self.log(container.id))
+            )
+        except NotFound:
+            return seen
+
+    def _inspect(self, id: str) -> ObservedContainer:
+        container = self._containers.get(id)
+        state, health = container.state, container.state.health.status if container.state.health is not None else ""
+        aside = container.is_alive and container in self._manual_stops  # stopping makes health checks fail
+        if aside or (health != "unhealthy" and self._hooks.is_post_start_pending(container)):
+            health = "starting"
+        return ObservedContainer(
+            container_id=id,
+            phase=ContainerPhase.CREATED
+            if state.status == "created"
+            else ContainerPhase.RUNNING
+            if container.is_alive
+            else ContainerPhase.EXITED,
+            pid=state.pid,
+            exit_code=state.exit_code,
+            health=health,
+            oom_killed=state.oom_killed,
+            ports=self._host_ports(id),
+            web_port=_sole_tcp_port(container.config.exposed_ports),
+            failure=self._hooks.get_failure(container),
+            ended=self._lease.fencing_reason(container),
+        )
+
+    def _host_ports(self, id: str) -> tuple[PortConfig, ...]:
+        """Return the bound host-mode ports, or none if the container has no sandbox."""
+        sandbox = self._engine.networks.sandbox(id)
+        if sandbox is None:
+            return ()
+        return tuple(
+            PortConfig(
+                protocol=name.partition("/")[2],
+                target_port=int(name.partition("/")[0]),
+                published_port=number,
+                publish_mode="host",
+            )
+            for name, bindings in sandbox.ports.items()
+            for number in dict.fromkeys(int(binding.host_port) for binding in bindings or ())
+        )
+
+
+def _sole_tcp_port(exposed: Iterable[str]) -> int:
+    """Return the exposed TCP port if there is exactly one, otherwise 0. It is the default backend port for routes."""
+    numbers = [name.removesuffix("/tcp") for name in exposed if name.endswith("/tcp")]
+    return int(numbers[0]) if len(numbers) == 1 and numbers[0].isdecimal() else 0
+
+
+def _with_networks(task: Task, assignments: Assignments) -> Task:
+    attachments = tuple(
+        msgspec.structs.replace(a, network=assignments.networks.get(a.network_id, a.network))
+        for a in task.networks_attachments
+    )
+    return msgspec.structs.replace(task, networks_attachments=attachments)

@@ -1,0 +1,59 @@
+"""Ensures that a task's images are present, pulling them according to its pull policy with the service's or the cluster's credentials."""
+
+from __future__ import annotations
+
+from common.errors import NotFound, ShoalError
+from common.model import Task
+from common.protocol.wire import Assignments
+from common.text.image_reference import Reference, parse_reference
+from worker.agent.translate import container_spec
+from worker.host.node import Engine
+from worker.host.registry_errors import PullDenied
+from worker.images.distribution.confined import task_confinement
+from worker.images.distribution.credentials import AUTH_HEADER, Credentials, credentials_from_headers, try_credentials
+from worker.images.distribution.endpoints import registry_host
+
+
+async def ensure_task_images(engine: Engine, task: Task, assignments: Assignments) -> None:
+    """Ensure the container's image and any mounted images. Raises NotFound with the reason.
+
+    Tasks of stack-scoped users resolve images by name only, because an ID could refer to another stack's image.
+    """
+    spec = container_spec(task)
+    for image in (spec.image, *(mount.source for mount in spec.mounts if mount.type == "image")):
+        reference = parse_reference(image).with_default_tag()
+        accounts = select_credentials(task, assignments, reference)
+        with task_confinement(confined=task.confined):
+            await _ensure_image(
+                engine, str(reference) if task.confined else image, reference, spec.pull_policy, accounts
+            )
+
+
+async def _ensure_image(
+    engine: Engine, image: str, reference: Reference, policy: str, accounts: list[Credentials]
+) -> None:
+    """Pull the image if the policy requires it. By default, it is pulled only if it is missing."""
+    try:
+        engine.images.find(image)
+        if policy != "always" or reference.digest:
+            return
+        missing = f"image {image} is here, but its pull policy is always"
+    except NotFound as error:
+        missing = error.message
+        if policy == "never":
+            raise NotFound(f"{missing}, and its pull policy is never", ("image", image)) from None
+    try:
+        await try_credentials(accounts, lambda account: engine.distribution.pull_quietly(reference, account))
+    except ShoalError as error:
+        other = f"; `shoal registry login {reference.domain}` gives all nodes another account"
+        hint = other if accounts and isinstance(error, PullDenied) else ""
+        raise NotFound(f"{missing}: {error.message}{hint}", ("image", image)) from None
+
+
+def select_credentials(task: Task, assignments: Assignments, reference: Reference) -> list[Credentials]:
+    """Return the credentials to try for the image's registry: the service's own if they match it, then the cluster's."""
+    stored = assignments.accounts.get(task.service_id)
+    headers = (stored.header, stored.registries.get(reference.domain, "")) if stored else ()
+    found = (credentials_from_headers({AUTH_HEADER: header}, reference.domain) for header in headers if header)
+    own = registry_host(reference.domain)
+    return [account for account in found if registry_host(account.server_address or reference.domain) == own]

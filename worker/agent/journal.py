@@ -1,0 +1,72 @@
+"""Persists assignments as a journal: one complete set, followed by incremental updates.
+
+An update costs only its own size, however large the set is. The file is rewritten once it has doubled in size. Each frame is
+[length, CRC-32 of the payload][payload], and everything from the first torn frame onward is ignored.
+"""
+
+from __future__ import annotations
+
+import struct
+import zlib
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import msgspec
+
+from common.fs.durable import append_file, write_file
+from common.protocol.wire import Assignments, Complete, Incremental, encode
+
+MIN_APPEND_BUDGET = 64 << 10  # bytes that may be appended, however small the first frame is
+_FRAME_HEADER = struct.Struct("<II")
+_decode = msgspec.msgpack.Decoder(Complete | Incremental).decode
+
+
+class AssignmentJournal:
+    """Reads and writes the journal file. All methods block."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._append_budget = 0  # bytes; 0 if the end of the file may be torn
+
+    def load(self) -> list[Complete | Incremental]:
+        """Return the stored messages, or none if the file is missing or unreadable."""
+        self._append_budget = 0
+        try:
+            return [*_decode_frames(self._path.read_bytes())]
+        except (OSError, msgspec.MsgspecError):
+            return []
+
+    def save(self, whole: Assignments, news: Sequence[Incremental] | None) -> None:
+        """Persist `whole`. `news` holds the updates since the last call, or None to force a rewrite.
+
+        Raises OSError, in which case the previously stored state remains.
+        """
+        data = b"".join(map(_encode_frame, news or ()))
+        if news is None or len(data) > self._append_budget:
+            self._rewrite(whole)
+        elif data:
+            room, self._append_budget = self._append_budget, 0
+            append_file(self._path, data)
+            self._append_budget = room - len(data)
+
+    def _rewrite(self, whole: Assignments) -> None:
+        self._append_budget = 0
+        data = _encode_frame(Complete(sequence=0, assignments=whole))
+        self._path.parent.mkdir(parents=True, exist_ok=True)
+        write_file(self._path, data)
+        self._append_budget = max(len(data), MIN_APPEND_BUDGET)
+
+
+def _encode_frame(message: Complete | Incremental) -> bytes:
+    payload = encode(message)
+    return _FRAME_HEADER.pack(len(payload), zlib.crc32(payload)) + payload
+
+
+def _decode_frames(data: bytes) -> Iterator[Complete | Incremental]:
+    view = memoryview(data)
+    while len(view) >= _FRAME_HEADER.size:
+        length, crc = _FRAME_HEADER.unpack_from(view)
+        payload, view = view[_FRAME_HEADER.size : _FRAME_HEADER.size + length], view[_FRAME_HEADER.size + length :]
+        if len(payload) < length or zlib.crc32(payload) != crc:
+            return
+        yield _decode(payload)

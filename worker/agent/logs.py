@@ -1,0 +1,92 @@
+"""Serves a manager's log requests by streaming a container's log in chunks, with flow control."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from datetime import datetime
+
+from common.errors import ShoalError
+from common.protocol.wire import LOG_WINDOW, LogChunk, LogRequest
+from worker.agent.agent import Agent
+from worker.agent.base import TaskHost
+from worker.runtime.base import LogLine
+
+READ_AHEAD_LINES = 512
+CHUNK_SIZE = 256 * 1024  # approximate bytes per message
+
+Send = Callable[[LogChunk], Awaitable[None]]
+Line = tuple[datetime, int, bytes]
+
+
+class LogSender:
+    """Serves the log requests of one connection. They run in its TaskGroup and are canceled when it closes."""
+
+    def __init__(self, host: TaskHost, agent: Agent, group: asyncio.TaskGroup, send: Send) -> None:
+        self._host = host
+        self._agent = agent
+        self._group = group
+        self._send = send
+        self._running: dict[str, asyncio.Task[None]] = {}
+        self._windows: dict[str, asyncio.Semaphore] = {}
+
+    def start(self, request: LogRequest) -> None:
+        task = self._group.create_task(self._serve_request(request), name=f"log of task {request.task_id}")
+        self._running[request.id] = task
+        self._windows[request.id] = asyncio.Semaphore(LOG_WINDOW)
+        task.add_done_callback(lambda _: self._remove_request(request.id))
+
+    def grant_credit(self, id: str) -> None:
+        """Allow one more chunk for this request, because the reader has consumed one."""
+        if (window := self._windows.get(id)) is not None:
+            window.release()
+
+    def cancel(self, id: str) -> None:
+        if (task := self._running.get(id)) is not None:
+            task.cancel()
+
+    def _remove_request(self, id: str) -> None:
+        del self._running[id], self._windows[id]
+
+    async def _serve_request(self, request: LogRequest) -> None:
+        error = ""
+        try:
+            container = await self._agent.get_container_id(request.task_id, wait=request.follow)
+            if container is not None:
+                await self._stream_log(request, container)
+        except* (ShoalError, OSError) as failures:
+            error = str(failures.exceptions[0])
+        await self._send(LogChunk(id=request.id, end=True, error=error))
+
+    async def _stream_log(self, request: LogRequest, container: str) -> None:
+        lines = self._host.log(container).read(
+            follow=request.follow, tail=request.tail, since=request.since, until=request.until
+        )
+        queue: asyncio.Queue[Line | None] = asyncio.Queue(READ_AHEAD_LINES)
+        async with asyncio.TaskGroup() as group:
+            group.create_task(_enqueue_lines(queue, lines, request))
+            more = True
+            while more and (first := await queue.get()) is not None:
+                chunk, more = _collect_chunk(queue, first)
+                await self._windows[request.id].acquire()
+                await self._send(LogChunk(id=request.id, lines=chunk))
+
+
+async def _enqueue_lines(queue: asyncio.Queue[Line | None], lines: AsyncIterator[LogLine], request: LogRequest) -> None:
+    wanted = {1: request.stdout, 2: request.stderr}
+    async for line in lines:
+        if wanted.get(line.stream, True):
+            await queue.put((line.time, line.stream, line.data))
+    await queue.put(None)
+
+
+def _collect_chunk(queue: asyncio.Queue[Line | None], first: Line) -> tuple[list[Line], bool]:
+    """Collect the queued lines, up to about CHUNK_SIZE bytes. The flag is False if the end of the log was reached."""
+    chunk, size = [first], len(first[2])
+    while size < CHUNK_SIZE and not queue.empty():
+        line = queue.get_nowait()
+        if line is None:
+            return chunk, False
+        chunk.append(line)
+        size += len(line[2])
+    return chunk, True

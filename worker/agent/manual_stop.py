@@ -1,0 +1,39 @@
+"""Handles a user's stop or restart of a task's container like a manager's: connections are drained and the service's hooks run."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+
+from common.errors import ShoalError
+from worker.agent.hooks import LifecycleHooks
+from worker.engine.container.container import Container
+
+
+class ManualStops:
+    def __init__(self, hooks: LifecycleHooks) -> None:
+        self._hooks = hooks
+        self._in_progress: list[str] = []  # container IDs, once per stop or restart in progress
+
+    def __contains__(self, container: Container) -> bool:
+        return container.id in self._in_progress
+
+    @asynccontextmanager
+    async def stopping(self, container: Container, lead: Callable[[Container], Awaitable[None]]) -> AsyncIterator[None]:
+        """Wrap a stop or restart. Raises ShoalError if a hook fails.
+
+        `lead` reports the container's current state and waits until load balancing reflects it.
+        """
+        self._in_progress.append(container.id)
+        try:
+            await lead(container)
+            await self._hooks.run_manual_pre_stop(container)
+            yield
+            if self._hooks.is_post_start_pending(container):
+                await self._hooks.run_post_start(container)
+        finally:
+            self._in_progress.remove(container.id)
+            if container.running:
+                await lead(container)
+        if container.running and (problem := self._hooks.get_failure(container)):
+            raise ShoalError(problem, ("container", container.id))

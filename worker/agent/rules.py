@@ -1,0 +1,212 @@
+"""Defines a task's state machine as pure functions: the next status that the observations allow, and the next action.
+
+States only move forward. A running container whose task is in a terminal state, for example because its node was presumed dead,
+is stopped.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime
+
+from common.compose.unhealthy import keeps_running_unhealthy
+from common.model import ContainerStatus, NetworkAttachment, Task, TaskState, TaskStatus
+from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR, PortStatus
+from common.protocol.wire import Assignments
+from worker.agent.actions import ActionKind, TaskAction
+from worker.agent.base import ContainerPhase, ObservedContainer
+
+
+@dataclass
+class TrackedTask:
+    """Holds the worker's state for one task.
+
+    `task` is None once it is unassigned and must be removed. `seen` is the observed container, and `busy` the action in progress.
+    """
+
+    task: Task | None
+    status: TaskStatus
+    seen: ObservedContainer | None = None
+    busy: TaskAction | None = None
+    complete: bool = True  # all of the task's dependencies are assigned
+    unhealthy: bool = False
+    networks: tuple[str, ...] = ()
+    files: tuple[str, ...] | None = None  # IDs of the container's secrets and configs; None if unknown
+
+    @property
+    def should_stop(self) -> bool:
+        """Return whether the container must not run."""
+        return self.task is None or self.task.desired_state.order >= TaskState.SHUTDOWN.order
+
+    @property
+    def is_finished(self) -> bool:
+        """Return whether the container is not running and will not run again."""
+        runs = self.busy is not None or (self.seen is not None and self.seen.phase is ContainerPhase.RUNNING)
+        return self.status.state.terminal and not runs
+
+    @property
+    def is_start_deferred(self) -> bool:
+        """Return whether the container should be prepared but not started yet."""
+        return self.task is not None and self.task.desired_state.order < TaskState.STARTING.order
+
+    @property
+    def tolerates_unhealthy(self) -> bool:
+        """Return whether the container keeps running when its health check fails."""
+        return self.task is not None and keeps_running_unhealthy(self.task.service_annotations, self.task.spec)
+
+    @property
+    def has_stale_files(self) -> bool:
+        """Return whether the container uses `on_change` and its secret or config files are out of date."""
+        spec = self.task.spec.container_spec if self.task and self.task.spec else None
+        return bool(spec and spec.on_change) and self.complete and secret_and_config_ids(self.task) != self.files
+
+
+def secret_and_config_ids(task: Task | None) -> tuple[str, ...]:
+    """Return the IDs of the task's secrets and configs."""
+    spec = task.spec.container_spec if task and task.spec else None
+    return (*(ref.secret_id for ref in spec.secrets), *(ref.config_id for ref in spec.configs)) if spec else ()
+
+
+def has_dependencies(task: Task, assignments: Assignments) -> bool:
+    """Return whether the task's secrets, configs, overlay networks and registry credentials are all assigned."""
+    spec = task.spec.container_spec if task.spec else None
+    if spec is None:
+        return True
+    return (
+        all(ref.secret_id in assignments.secrets for ref in spec.secrets)
+        and all(ref.config_id in assignments.configs for ref in spec.configs)
+        and (not task.has_account or task.service_id in assignments.accounts)
+        and all(a.network_id in assignments.networks for a in task.networks_attachments if _is_cluster_network(a))
+    )
+
+
+def _is_cluster_network(attachment: NetworkAttachment) -> bool:
+    """Return whether the network arrives with the assignments. Node-local networks (host, none) do not."""
+    return attachment.network is None or attachment.network.spec.driver == "overlay"
+
+
+def next_status(known: TrackedTask, now: datetime) -> TaskStatus | None:
+    """Return the next status that the observations allow, or None if the task cannot advance."""
+    if known.status.state.terminal or known.task is None:
+        return None
+    if known.seen is None:
+        return _advance_without_container(known, now)
+    if known.seen.phase is ContainerPhase.CREATED:
+        return _advance_created(known, now)
+    if known.seen.phase is ContainerPhase.RUNNING:
+        return _advance_running(known, now)
+    return _advance_exited(known, now)
+
+
+def _advance_without_container(known: TrackedTask, now: datetime) -> TaskStatus | None:
+    state = known.status.state
+    if known.busy is not None:
+        return None
+    if known.should_stop:
+        return build_status(known, TaskState.SHUTDOWN, "shutdown", now)
+    if state.order >= TaskState.READY.order:
+        return build_status(known, TaskState.FAILED, "lost", now, "the task's container is gone")
+    if state.order < TaskState.ACCEPTED.order:
+        return build_status(known, TaskState.ACCEPTED, "accepted", now)
+    if state is TaskState.ACCEPTED and known.complete:
+        return build_status(known, TaskState.PREPARING, "preparing", now)
+    return None
+
+
+def _advance_created(known: TrackedTask, now: datetime) -> TaskStatus | None:
+    state = known.status.state
+    if known.busy is not None:
+        return None
+    if known.should_stop:
+        return build_status(known, TaskState.SHUTDOWN, "shutdown", now)
+    if state.order < TaskState.READY.order:
+        return build_status(known, TaskState.READY, "prepared", now)
+    if state is TaskState.READY and not known.is_start_deferred:
+        return build_status(known, TaskState.STARTING, "starting", now)
+    if state is TaskState.RUNNING:
+        return build_status(known, TaskState.FAILED, "lost", now, "the task's container does not run")
+    return None
+
+
+def _advance_running(known: TrackedTask, now: datetime) -> TaskStatus | None:
+    assert known.seen is not None
+    if known.seen.failure:
+        return build_status(known, TaskState.FAILED, "failed", now, known.seen.failure)
+    healthy, err = known.seen.health in ("", "healthy"), ""
+    if known.seen.health == "unhealthy" and known.tolerates_unhealthy:
+        err = ": ".join(filter(None, (UNHEALTHY_ERROR, known.seen.last_words)))
+    elif known.seen.health == "unhealthy":
+        known.unhealthy = True
+    if known.status.state is not TaskState.RUNNING:
+        if (healthy or err) and not known.should_stop:
+            return build_status(known, TaskState.RUNNING, "started", now, err)
+        if known.status.state.order < TaskState.STARTING.order:
+            return build_status(known, TaskState.STARTING, "starting", now)
+    if (known.status.healthy, bool(known.status.err)) != (healthy, bool(err)):
+        message = known.status.message
+        if known.status.state is TaskState.RUNNING:
+            message = RESTARTING_MESSAGE if known.seen.health == "starting" else "started"
+        return build_status(known, known.status.state, message, now, err)
+    return None
+
+
+def _advance_exited(known: TrackedTask, now: datetime) -> TaskStatus:
+    assert known.seen is not None
+    if known.unhealthy:
+        return _exit_failure_status(known, now, UNHEALTHY_ERROR)
+    if known.should_stop:
+        return build_status(known, TaskState.SHUTDOWN, "shutdown", now)
+    if known.seen.ended:  # fenced: SHUTDOWN gets the task replaced regardless of its restart policy
+        return build_status(known, TaskState.SHUTDOWN, "shutdown", now, known.seen.ended)
+    if known.seen.failure:
+        return build_status(known, TaskState.FAILED, "failed", now, known.seen.failure)
+    if known.seen.exit_code == 0:
+        return build_status(known, TaskState.COMPLETE, "finished", now)
+    return _exit_failure_status(known, now, "out of memory" if known.seen.oom_killed else "")
+
+
+def _exit_failure_status(known: TrackedTask, now: datetime, reason: str) -> TaskStatus:
+    assert known.seen is not None
+    text = ": ".join(filter(None, (f"task: non-zero exit ({known.seen.exit_code})", reason, known.seen.last_words)))
+    return build_status(known, TaskState.FAILED, "failed", now, text)
+
+
+def next_action(known: TrackedTask) -> ActionKind | None:
+    """Return the action that moves the container toward its desired state, or None if there is nothing to do now."""
+    phase = known.seen.phase if known.seen is not None else None
+    if phase is ContainerPhase.RUNNING:
+        stop = known.should_stop or known.unhealthy or known.status.state.terminal
+        return ActionKind.STOP if stop else ActionKind.RENEW if known.has_stale_files else None
+    if known.task is None:
+        return ActionKind.REMOVE
+    if phase is None and known.status.state is TaskState.PREPARING and known.complete:
+        return ActionKind.PREPARE
+    if phase is ContainerPhase.CREATED and known.status.state is TaskState.STARTING:
+        return ActionKind.RENEW if known.has_stale_files else ActionKind.START
+    return None
+
+
+def build_status(known: TrackedTask, state: TaskState, message: str, now: datetime, err: str = "") -> TaskStatus:
+    seen, up_since = known.seen, _up_since(known.status, state, now)
+    if seen is None:
+        container = known.status.container_status
+        return TaskStatus(
+            timestamp=now, state=state, message=message, err=err, container_status=container, up_since=up_since
+        )
+    return TaskStatus(
+        timestamp=now,
+        state=state,
+        message=message,
+        err=err,
+        container_status=ContainerStatus(container_id=seen.container_id, pid=seen.pid, exit_code=seen.exit_code),
+        port_status=PortStatus(ports=list(seen.ports)) if seen.ports else None,
+        web_port=seen.web_port,
+        healthy=seen.health in ("", "healthy"),
+        up_since=up_since,
+    )
+
+
+def _up_since(before: TaskStatus, state: TaskState, now: datetime) -> datetime | None:
+    if before.up_since is None and TaskState.RUNNING in (before.state, state):
+        return before.timestamp if before.state is TaskState.RUNNING else now
+    return before.up_since

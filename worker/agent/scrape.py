@@ -1,0 +1,83 @@
+"""Scrapes autoscaling metrics over HTTP, either as a plain number or from a Prometheus exposition.
+
+Requests are made from a task's network namespace, and can reach only the networks that the request names.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from contextlib import closing
+from math import isfinite
+
+import aiohttp
+from yarl import URL
+
+from common.errors import ShoalError, Unavailable
+from common.notation.prometheus import parse_selector, sum_samples
+from common.protocol.wire import MetricRequest
+from worker.engine.container.container import TASK_LABEL
+from worker.host.node import Engine
+
+SCRAPE_TIMEOUT = 3.0  # seconds
+MAX_RESPONSE_SIZE = 4 << 20  # bytes
+
+
+async def scrape_metric(engine: Engine, request: MetricRequest) -> float | str:
+    """Return the metric's value, or an error message."""
+    try:
+        async with asyncio.timeout(SCRAPE_TIMEOUT):
+            return _parse_value(await _fetch(engine, request), request.metric)
+    except TimeoutError:
+        return f"no answer within {SCRAPE_TIMEOUT:g} seconds"
+    except aiohttp.ClientConnectorError as error:
+        return os.strerror(error.os_error.errno) if error.os_error.errno else "no connection"
+    except ShoalError as error:
+        return error.message
+    except (aiohttp.ClientError, OSError, ValueError) as error:
+        return str(error)
+
+
+async def _fetch(engine: Engine, request: MetricRequest) -> str:
+    url = URL(request.url)
+    host = url.host or ""
+    container = next((one for one in engine.containers.list() if one.labels.get(TASK_LABEL) == request.task), None)
+    if container is None or not container.running:
+        raise Unavailable("no task runs that could ask")
+    address = engine.networks.resolve_address(host, request.networks) if request.networks else "127.0.0.1"
+    if not address:
+        raise Unavailable(f"{host} is no name of a running task on the service's networks")
+    with closing(await engine.networks.open_socket(container.id, address)) as socket:
+        connector = aiohttp.TCPConnector(socket_factory=lambda _: socket, force_close=True)
+        async with (
+            aiohttp.ClientSession(connector=connector, headers={"Host": url.authority}) as session,
+            session.get(url.with_host(address), allow_redirects=False) as answer,
+        ):
+            if answer.status != 200:
+                raise Unavailable(f"it answers with status {answer.status}")
+            return await _read_body(answer.content)
+
+
+async def _read_body(content: aiohttp.StreamReader) -> str:
+    found = b""
+    async for part in content.iter_any():
+        found += part
+        if len(found) > MAX_RESPONSE_SIZE:
+            raise Unavailable(f"its answer has more than {MAX_RESPONSE_SIZE} bytes")
+    return found.decode(errors="replace")
+
+
+def _parse_value(text: str, metric: str) -> float:
+    """Parse a finite, non-negative value from the response. Raises Unavailable or ValueError."""
+    if metric:
+        found = sum_samples(text, parse_selector(metric))
+        if found is None:
+            raise Unavailable(f"it has no metric {metric}")
+    else:
+        try:
+            found = float(text)
+        except ValueError:
+            raise Unavailable(f"{text[:40].strip()!r} is no number") from None
+    if not isfinite(found) or found < 0:
+        raise Unavailable(f"{found:g} is no number of anything")
+    return found

@@ -1,0 +1,110 @@
+"""Programs the cluster's networking on this node: peers, and the VIPs, DNS names and published ports of services.
+
+A network is also ensured when a task that needs it is prepared (worker/agent/host.py). It is removed here once it is neither
+assigned nor in use.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+import structlog
+
+from common.aio.timeouts import wait_event
+from common.errors import ShoalError
+from common.protocol.wire import Assignments, Peer, ServiceEndpoint, WebSettings
+from worker.network.base import ClusterNetworks
+from worker.proxy.plan import ProxyInputs
+
+RETRY_DELAY = 2.0  # seconds after a failure, unless another update arrives first
+PORT_RETRY_INTERVAL = 10.0  # seconds between attempts to bind a port that another process holds
+
+log = structlog.get_logger()
+
+
+class ServiceNetworks:
+    """Programs only the latest assignments, skipping those that are superseded while an update is in progress."""
+
+    def __init__(
+        self, networks: ClusterNetworks, in_use: Callable[[], set[str]], data_path: Callable[[], str] = lambda: ""
+    ) -> None:
+        self._networks = networks
+        self._data_path = data_path
+        self._in_use = in_use
+        self._desired = Assignments()
+        self._changed = asyncio.Event()
+        self._requested_generation = self._attempted_generation = 0  # updates received, and updates attempted
+        self._attempt_done = asyncio.Event()
+        self._programmed: tuple[dict[str, ServiceEndpoint], ProxyInputs | None] | None = None
+        self._confirmed = False
+        self._programmed_peers: tuple[dict[str, Peer], str] | None = None  # peers and the local data path address
+
+    def update(self, assignments: Assignments, *, confirmed: bool = True) -> None:
+        """Queue new assignments. `confirmed` means that a manager sent them, so they include the kinds that are never persisted."""
+        self._desired, self._confirmed = assignments, confirmed
+        self._requested_generation += 1
+        self._changed.set()
+
+    def request_resync(self) -> None:
+        """Reconcile again, because a removed task may have been a network's last user, or the node's address has changed."""
+        self._changed.set()
+
+    async def wait_programmed(self) -> None:
+        """Wait until all earlier updates have been attempted. Failures count too, so that callers are never blocked indefinitely."""
+        asked = self._requested_generation
+        while self._attempted_generation < asked:
+            await self._attempt_done.wait()
+
+    async def run(self) -> None:
+        while True:
+            await self._changed.wait()
+            self._changed.clear()
+            asked = self._requested_generation
+            done = await self._apply(self._desired, _proxy_inputs(self._desired) if self._confirmed else None)
+            self._attempted_generation = asked
+            self._attempt_done.set()
+            self._attempt_done = asyncio.Event()
+            if not done or self._networks.conflicting_ports:
+                await wait_event(PORT_RETRY_INTERVAL if done else RETRY_DELAY, self._changed)
+                self._changed.set()
+
+    async def _apply(self, wanted: Assignments, web: ProxyInputs | None) -> bool:
+        """Run every step, even after a failure, and return whether all succeeded.
+
+        Unused networks are removed first, because new ones may reuse their subnets, as happens after joining a cluster. DNS names
+        and VIPs come last, once their backends are reachable.
+        """
+        steps = [partial(self._networks.remove_unused, self._needed_networks)]
+        steps += [partial(self._networks.ensure_network, network) for network in wanted.networks.values()]
+        steps += [partial(self._program_peers, wanted.peers), partial(self._program_endpoints, wanted.endpoints, web)]
+        return all([await _try_step(step) for step in steps])
+
+    def _needed_networks(self) -> set[str]:
+        return self._in_use() | self._desired.networks.keys()
+
+    async def _program_peers(self, peers: dict[str, Peer]) -> None:
+        wanted = peers, self._data_path()
+        if wanted != self._programmed_peers:
+            await self._networks.set_peers(list(peers.values()))
+            self._programmed_peers = wanted
+
+    async def _program_endpoints(self, endpoints: dict[str, ServiceEndpoint], web: ProxyInputs | None) -> None:
+        if (endpoints, web) != self._programmed or self._networks.conflicting_ports:
+            await self._networks.set_endpoints(list(endpoints.values()), web)
+            self._programmed = endpoints, web
+
+
+def _proxy_inputs(assignments: Assignments) -> ProxyInputs:
+    settings = next(iter(assignments.web.values()), WebSettings())
+    return ProxyInputs(settings=settings, certificates=assignments.certificates)
+
+
+async def _try_step(step: Callable[[], Awaitable[None]]) -> bool:
+    try:
+        await step()
+    except (ShoalError, OSError) as error:
+        log.error("service networks could not be programmed", error=str(error))
+        return False
+    return True

@@ -1,0 +1,239 @@
+"""Coordinates this node's tasks with volume placements, and reports the state of local volumes to the managers.
+
+A task starts only when its volumes are usable here, and is shut down when their primary moves to another node. A volume that is
+being moved is handed over once no container uses it. Replication itself is in worker/storage/replication.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+
+import structlog
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.errors import ShoalError, Unavailable
+from common.model import Task, TaskState, VolumeHome, VolumeState
+from common.model.shared import Mount
+from common.protocol import wire
+from common.specs.volume_labels import SLOT_TEMPLATE, placement_labels
+from worker.agent.naming import TASK_NAME_LABEL
+from worker.engine.container.container import TASK_LABEL, Container
+from worker.engine.container.waiters import RecurringEvent
+from worker.host.node import Engine
+from worker.storage.replication.free_space import FreeSpaceReporter, available_replica_space
+from worker.storage.replication.quiesce import find_writers
+from worker.storage.replication.replicator import VolumeReplicator
+
+REPORT_BATCH_DELAY = 0.2  # seconds
+HANDOVER_POLL_INTERVAL = 0.05  # seconds; short, because the service is down during a handover
+HANDOVER_RETRY_DELAY = 0.5  # seconds, after an error
+
+BackupStateSource = Callable[[], Mapping[str, VolumeState]]
+
+log = structlog.get_logger()
+
+
+class TaskVolumes:
+    """Gates tasks on their volumes and hands over moving volumes.
+
+    Call `run` for the worker's lifetime and `serve` for each session. `node_id` returns the current node ID, and `saved` returns
+    the backup state of each volume.
+    """
+
+    def __init__(
+        self, engine: Engine, copies: VolumeReplicator, node_id: Callable[[], str], saved: BackupStateSource = dict
+    ) -> None:
+        self._engine = engine
+        self._replicator = copies
+        self._node_id = node_id
+        self._get_backup_states = saved
+        self._placements: Mapping[str, VolumeHome] = {}  # by volume name
+        self._tasks: Mapping[str, Task] = {}
+        self._placements_changed = asyncio.Event()
+        # fires on new assignments and when predecessors exit
+        self._wake_waiters: RecurringEvent[None] = RecurringEvent()
+        self._completed_handovers: dict[str, int] = {}  # `closing` number of each volume's last completed handover
+        self._handover_errors: dict[str, str] = {}
+        self.free_space = FreeSpaceReporter(lambda: available_replica_space(engine.volumes.replicas_dir.parent))
+
+    def set_desired(self, assignments: wire.Assignments) -> wire.Assignments:
+        """Apply the placements. Return the assignments, with tasks set to SHUTDOWN if their volume's primary is another node."""
+        self._placements = {home.spec.name: home for home in assignments.homes.values()}
+        self._replicator.set_desired(assignments.homes, assignments.tasks)
+        self._placements_changed.set()
+        self._wake_waiters.fire(None)
+        elsewhere = {name for name, home in self._placements.items() if home.node_id != self._node_id()}
+        gone = {
+            id: replace(task, desired_state=TaskState.SHUTDOWN)
+            for id, task in (assignments.tasks.items() if elsewhere else ())
+            if task.desired_state.order < TaskState.SHUTDOWN.order and not elsewhere.isdisjoint(_pinned_volumes(task))
+        }
+        self._tasks = {**assignments.tasks, **gone} if gone else assignments.tasks
+        return replace(assignments, tasks=self._tasks) if gone else assignments
+
+    async def ensure_ready(self, task: Task, volumes: Iterable[str]) -> None:
+        """Wait until the task may use these volumes on this node. Raises Unavailable."""
+        followed = _pinned_volumes(task)
+        known = [(name, self._placements[name]) for name in volumes if name in self._placements]
+        names = [name for name, home in known if name in followed or home.node_id == self._node_id()]
+        await self._replicator.ensure_ready(())  # wait for the replica store to load after startup
+        for name in names:
+            self._check_not_lost(self._placements[name])
+        await self._replicator.ensure_ready(names)
+
+    async def wait_for_predecessor(self, container: Container) -> None:
+        """Wait until no earlier task of the same slot writes to the container's volumes.
+
+        Managers do not wait for a task on an unreachable node to stop, so a node that reconnects receives the stop and the
+        successor together. Raises Unavailable if the waiting task is itself shut down.
+        """
+        names = [point.name for point in container.record.mounts if point.rw and point.name in self._placements]
+        slot = _slot_name(container)
+        before = [
+            other
+            for name in names
+            for other in find_writers(self._engine, name)
+            if other is not container and _slot_name(other) == slot and self._is_shutting_down(other)
+        ]
+        if going := [other for other in before if other.is_alive]:
+            ended = asyncio.create_task(_wait_for_exit(going))
+            ended.add_done_callback(lambda _: self._wake_waiters.fire(None))
+            try:
+                while not self._is_shutting_down(container):
+                    if ended.done():
+                        return
+                    await self._wake_waiters.next_occurrence()
+            finally:
+                ended.cancel()
+            raise Unavailable("it was ended while it waited for the task before it")
+
+    def _is_shutting_down(self, container: Container) -> bool:
+        task = self._tasks.get(container.labels.get(TASK_LABEL, ""))
+        return task is None or task.desired_state.order >= TaskState.SHUTDOWN.order
+
+    def _check_not_lost(self, home: VolumeHome) -> None:
+        """Raise Unavailable if the primary's data was deleted or lost, so that a new, empty volume cannot overwrite the replicas."""
+        if home.states and home.node_id == self._node_id() and not self._replicator.states()[home.spec.name].number:
+            name = home.spec.name
+            raise Unavailable(f"volume {name} is not here any more: a copy takes its place soon", ("volume", name))
+
+    def request_report(self) -> None:
+        """Trigger a state report, because a task may have created a volume."""
+        self._replicator.changed.set()
+
+    # -- reporting
+
+    async def serve(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:
+        """Send the state of all volumes, and then each change."""
+        await self._replicator.ensure_ready(())
+        told: dict[str, tuple[VolumeState, bool]] = {}
+        while True:
+            self._replicator.changed.clear()
+            now = {name: (state, name in self._placements) for name, state in self._collect_states().items()}
+            gone = {name: VolumeState() for name in told.keys() - now.keys()}
+            news = {name: state for name, (state, known) in now.items() if told.get(name) != (state, known)}
+            if news or gone or not told:
+                await send(wire.VolumeStates(states={**gone, **news}))
+            told = now
+            await self._replicator.changed.wait()
+            await asyncio.sleep(REPORT_BATCH_DELAY)
+
+    def _collect_states(self) -> Mapping[str, VolumeState]:
+        saved = self._get_backup_states()
+        return {
+            name: self._merge_state(name, state, saved.get(name, VolumeState()))
+            for name, state in self._replicator.states().items()
+        }
+
+    def _merge_state(self, name: str, state: VolumeState, saved: VolumeState) -> VolumeState:
+        trouble = self._handover_errors.get(name) or state.trouble or saved.trouble
+        handed, backed_up = self._completed_handovers.get(name, 0), saved.backed_up
+        return replace(
+            state, handed=handed, trouble=trouble, backed_up=backed_up, saving=saved.saving, saved=saved.saved
+        )
+
+    # -- planned moves
+
+    async def run(self) -> None:
+        """Hand over each volume that the managers have closed for a move."""
+        async with asyncio.TaskGroup() as group:
+            under_way: dict[tuple[str, int], asyncio.Task[None]] = {}
+            while True:
+                self._placements_changed.clear()
+                closed = {
+                    (name, home.closing): home for name, home in self._placements.items() if self._needs_handover(home)
+                }
+                for key in under_way.keys() - closed.keys():
+                    under_way.pop(key).cancel()
+                for key in closed.keys() - under_way.keys():
+                    under_way[key] = group.create_task(self._hand_over(closed[key]), name=f"last copy of {key[0]}")
+                await self._placements_changed.wait()
+
+    def _needs_handover(self, home: VolumeHome) -> bool:
+        return home.closed and bool(home.moving) and home.node_id == self._node_id()
+
+    async def _hand_over(self, home: VolumeHome) -> None:
+        name = home.spec.name
+        try:
+            while True:
+                if await self._try_handover(home):
+                    break
+                await asyncio.sleep(HANDOVER_RETRY_DELAY if self._handover_errors.get(name) else HANDOVER_POLL_INTERVAL)
+            self._completed_handovers[name] = home.closing
+            log.info("a volume was handed over", volume=name, node=home.moving)
+        finally:
+            self._handover_errors.pop(name, None)
+            self._replicator.changed.set()
+
+    async def _try_handover(self, home: VolumeHome) -> bool:
+        """Run the final sync if no container uses the volume. Return whether the next primary now has all its data."""
+        name = home.spec.name
+        if name not in {info.name for info in self._engine.volumes.list()}:
+            return True
+        if users := [container for container in find_writers(self._engine, name) if container.is_alive]:
+            others = sorted(container.name for container in users if TASK_LABEL not in container.labels)
+            self._record_handover_error(
+                name, f"container {', '.join(others)} uses the volume: stop it first" if others else ""
+            )
+            return False
+        try:
+            await self._replicator.run_final_sync(name, home.moving)
+        except (ShoalError, OSError) as error:
+            self._record_handover_error(name, str(error))
+            return False
+        return True
+
+    def _record_handover_error(self, name: str, trouble: str) -> None:
+        if trouble and self._handover_errors.get(name) != trouble:
+            log.warning("a volume cannot move yet", volume=name, reason=trouble)
+            self._replicator.changed.set()
+        self._handover_errors[name] = trouble
+
+
+async def _wait_for_exit(containers: Iterable[Container]) -> None:
+    for container in containers:
+        async for _ in container.iter_runs():
+            pass
+
+
+def _slot_name(container: Container) -> str:
+    return container.labels.get(TASK_NAME_LABEL, "").rpartition(".")[0]  # the name is SERVICE.SLOT.ID
+
+
+def _pinned_volumes(task: Task) -> set[str]:
+    """Return the volumes that the task may use only on their primary.
+
+    These are all volumes of a `shoal up` project, and otherwise those that have Shoal's volume labels.
+    """
+    container = task.spec.container_spec if task.spec else None
+    follows = COMPOSE_MODE_LABEL in (task.service_annotations or {})
+    mounts = container.mounts if container and task.slot else ()
+    return {
+        SLOT_TEMPLATE.sub(str(task.slot), mount.source) for mount in mounts if follows or _has_placement_labels(mount)
+    }
+
+
+def _has_placement_labels(mount: Mount) -> bool:
+    return bool(mount.volume_options and placement_labels(mount.volume_options.labels))

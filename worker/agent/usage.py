@@ -1,0 +1,90 @@
+"""Reports the resource usage of this node's services every 5 minutes, and the load of specific tasks on request.
+
+Each node samples at a random offset within the interval, to spread the load on the managers. Without a session, up to an hour of
+reports is buffered.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections import deque
+from collections.abc import Awaitable, Callable, Mapping
+
+from common.protocol import wire
+from worker.agent.scrape import scrape_metric
+from worker.engine.container.container import SERVICE_LABEL, TASK_LABEL
+from worker.engine.resource_usage import UsageCounters, UsageSample, sample_node_usage, sample_task_usage
+from worker.host.node import Engine
+
+REPORT_INTERVAL = 300  # seconds
+FIRST_REPORT_DELAY = 5.0  # seconds; short, so that data is available soon after startup
+MAX_BUFFERED_REPORTS = 12
+_ZERO_COUNTERS = UsageCounters(0, 0)
+
+
+class UsageReporter:
+    """Samples and sends usage. Call `run` for the worker's lifetime and `serve` for each session."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._sample_offset = random.uniform(0.1, 0.9) * REPORT_INTERVAL
+        self._pending: deque[wire.Usage] = deque(maxlen=MAX_BUFFERED_REPORTS)
+        self._not_empty = asyncio.Event()
+
+    async def run(self) -> None:
+        before, pause = await sample_node_usage(self._engine), FIRST_REPORT_DELAY
+        while True:
+            await asyncio.sleep(pause)
+            now, at = await sample_node_usage(self._engine), int(time.time()) // REPORT_INTERVAL * REPORT_INTERVAL
+            self._pending.append(build_usage_report(at, before, now, self._service_ids_by_task()))
+            self._not_empty.set()
+            before, pause = now, at + REPORT_INTERVAL + self._sample_offset - time.time()
+
+    def _service_ids_by_task(self) -> dict[str, str]:
+        labels = (container.labels for container in self._engine.containers.list())
+        return {
+            known[TASK_LABEL]: known[SERVICE_LABEL]
+            for known in labels
+            if TASK_LABEL in known and SERVICE_LABEL in known
+        }
+
+    async def measure_load(self, request: wire.LoadRequest) -> wire.LoadReport:
+        answers = await asyncio.gather(*(scrape_metric(self._engine, number) for number in request.numbers.values()))
+        counted = await sample_task_usage(self._engine, frozenset(request.tasks))
+        found = {task: (used.cpu, used.memory) for task, used in counted.items()}
+        numbers = dict(zip(request.numbers, answers, strict=True))
+        at = time.monotonic()
+        idle = await self._engine.networks.web.idle_seconds(request.visits) if request.visits else {}
+        return wire.LoadReport(id=request.id, at=at, tasks=found, numbers=numbers, idle=idle)
+
+    async def serve(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:
+        while True:
+            await self._not_empty.wait()
+            while self._pending:
+                await send(self._pending[0])
+                self._pending.popleft()
+            self._not_empty.clear()
+
+
+def build_usage_report(at: int, before: UsageSample, now: UsageSample, services: Mapping[str, str]) -> wire.Usage:
+    """Compute the usage between two samples. `services` maps task IDs to service IDs. A new task's counters start from zero."""
+    seconds = max(now.at - before.at, 1e-3)
+    found: dict[str, wire.UsageSample] = {}
+    for task, counted in now.tasks.items():
+        if service := services.get(task):
+            cpu, memory, network = found.get(service, (0.0, 0, 0))
+            last = before.tasks.get(task, _ZERO_COUNTERS)
+            found[service] = (
+                round(cpu + _counter_delta(last.cpu, counted.cpu) / seconds / 1e9, 4),
+                memory + counted.memory,
+                network + int(_counter_delta(last.network, counted.network) / seconds),
+            )
+    cpu = round(_counter_delta(before.node.cpu, now.node.cpu) / seconds / 1e9, 3)
+    return wire.Usage(at=at, node=(cpu, now.node.memory, now.disk.used if now.disk else 0), services=found)
+
+
+def _counter_delta(before: int, now: int) -> int:
+    """Return a counter's increase, allowing for the reset when a container restarts."""
+    return now - before if now >= before else now

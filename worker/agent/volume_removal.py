@@ -1,0 +1,102 @@
+"""Removes volumes at the cluster's request once no local container uses them, and lists the remaining ones for the managers."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+
+import structlog
+
+from common.aio.timeouts import wait_event
+from common.compose.names import STACK_LABEL, anonymous_volume_pattern
+from common.errors import Conflict, NotFound
+from common.ids import options_fingerprint
+from common.model import Volume
+from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo, Volumes
+
+log = structlog.get_logger()
+# managers refuse a node whose description is too large
+MAX_REPORTED_VOLUMES, MAX_TOTAL_NAME_LENGTH = (
+    1000,
+    64 << 10,
+)
+RETRY_DELAY = 1.0  # seconds, for volumes that are in use
+
+
+class VolumeRemover:
+    """Processes volume removal requests. `completed_ids` lists the requests fulfilled on this node, for the managers."""
+
+    def __init__(self, volumes: Volumes) -> None:
+        self.completed_ids: tuple[str, ...] = ()
+        self._volumes = volumes
+        self._cached_listing: Sequence[VolumeInfo] = ()  # cache key for the next three, which are read often
+        self._volume_names: list[str] | None = []
+        self._stack_names: list[str] = []
+        self._option_digests: dict[str, str] | None = {}
+        self._requests: Mapping[str, Volume] = {}
+        self._changed = asyncio.Event()
+
+    def set_desired(self, wishes: Mapping[str, Volume]) -> None:
+        if wishes is not self._requests:
+            self._requests = wishes
+            self._changed.set()
+
+    def volume_names(self) -> list[str] | None:
+        """Return the names of the local named volumes, or None if there are too many to report."""
+        self._refresh_cache()
+        return self._volume_names
+
+    def stack_names(self) -> list[str]:
+        """Return the stacks that have a volume on this node, even if nothing else remains of them."""
+        self._refresh_cache()
+        return self._stack_names
+
+    def option_digests(self) -> dict[str, str] | None:
+        """Return a digest of the driver options of each volume that has any, or None if there are too many volumes to report."""
+        self._refresh_cache()
+        return self._option_digests
+
+    def _refresh_cache(self) -> None:
+        if (listed := self._volumes.list()) is self._cached_listing:
+            return
+        names = [volume.name for volume in listed if ANONYMOUS_LABEL not in (volume.labels or {})]
+        marks = {volume.name: options_fingerprint(volume.options) for volume in listed if volume.options}
+        few = len(names) <= MAX_REPORTED_VOLUMES and sum(map(len, names)) <= MAX_TOTAL_NAME_LENGTH
+        self._volume_names, self._option_digests = (names, marks) if few else (None, None)
+        self._stack_names = sorted({stack for volume in listed if (stack := (volume.labels or {}).get(STACK_LABEL))})
+        self._cached_listing = listed
+
+    async def run(self) -> None:
+        while True:
+            self._changed.clear()
+            wanted = self._requests
+            self.completed_ids = tuple([id for id, wish in wanted.items() if await self._try_fulfill(wish)])
+            await wait_event(RETRY_DELAY if len(self.completed_ids) < len(wanted) else None, self._changed)
+
+    async def _try_fulfill(self, wish: Volume) -> bool:
+        names = [wish.spec.name]
+        if names == [anonymous_volume_pattern(wish.spec.labels.get(STACK_LABEL, ""))]:
+            names = [volume.name for volume in self._volumes.list() if ANONYMOUS_LABEL in (volume.labels or {})]
+        return all([await self._try_remove(name, wish) for name in names])
+
+    async def _try_remove(self, name: str, wish: Volume) -> bool:
+        """Remove the volume, and return False if that must be retried. A volume of another stack, or a newer one, is left intact."""
+        try:
+            if _matches_request(self._volumes.get(name), wish):
+                await self._volumes.remove(name)
+        except NotFound:
+            return True
+        except Conflict:
+            return False
+        except OSError as error:
+            log.warning("a volume cannot be removed yet", volume=name, error=str(error))
+            return False
+        return True
+
+
+def _matches_request(volume: VolumeInfo, wish: Volume) -> bool:
+    """Return whether the request applies to this volume. A request without a stack matches a volume of any stack."""
+    stack = wish.spec.labels.get(STACK_LABEL)
+    same = stack is None or (volume.labels or {}).get(STACK_LABEL) == stack
+    return same and datetime.fromisoformat(volume.created_at) <= wish.created_at

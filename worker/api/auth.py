@@ -1,0 +1,119 @@
+"""Authenticates API clients and enforces their roles over TCP.
+
+The UNIX socket and certificates signed by --tls-ca have full access. Cluster users present a certificate from the cluster CA or a
+token.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import pwd
+import re
+import socket
+import ssl
+import struct
+from collections.abc import Iterable
+
+from aiohttp import web
+
+from common.api.http import Handler
+from common.auth import caller, route_policy, tickets
+from common.auth.caller import Caller
+from common.auth.redaction import redact_response
+from common.errors import Forbidden, Unauthorized
+from common.identity.tls import ROLES_BY_OU
+from common.protocol.users_api import USER_OU
+from worker.api.http import route_name
+from worker.api.tls import ApiTls
+from worker.membership.authenticator import AuthenticatedUser, UserAuthenticator
+
+METRICS_OU = "shoal-metrics"  # certificate OU that may only read metrics
+_METRICS_PATH = re.compile(r"(/v[0-9.]+)?/metrics")
+_USER_OU = f"shoal-{USER_OU}"
+
+
+@web.middleware
+async def authenticate_local(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Identify the caller by the UNIX socket's peer credentials."""
+    caller.set_caller(await _local_caller(request))
+    return await handler(request)
+
+
+class ApiAuthenticator:
+    """Provides the authentication middleware for an API that is also served over TCP."""
+
+    def __init__(self, users: UserAuthenticator, tls: ApiTls) -> None:
+        self._users = users
+        self._tls = tls
+
+    @web.middleware
+    async def authenticate(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Authenticate and authorize the request. Raises Unauthorized, Forbidden and Unavailable."""
+        connection = request.get_extra_info("ssl_object")
+        if connection is None:
+            return await authenticate_local(request, handler)
+        shown = await self._authenticate_user(request, connection)
+        if shown is None:
+            subject = connection.getpeercert()["subject"]
+            caller.set_caller(
+                Caller(", ".join(sorted(_subject_values(subject, "commonName"))), address=request.remote or "")
+            )
+            if METRICS_OU in _subject_values(subject, "organizationalUnitName") and not _is_metrics_request(request):
+                raise Forbidden(
+                    f"this client's certificate (OU={METRICS_OU}) is for GET /metrics only: use another one"
+                )
+            return await handler(request)
+        user = shown.user
+        asker = Caller(user.name, user.role, user.stacks, request.remote or "")
+        caller.set_caller(asker)
+        method, _, path = route_name(request).partition(" ")
+        if path:
+            route_policy.check_route_access(asker, method, path)
+        with self._users.track_connection(shown, request.transport):
+            return await redact_response(await handler(request), asker)
+
+    async def _authenticate_user(self, request: web.Request, connection: ssl.SSLObject) -> AuthenticatedUser | None:
+        """Return the cluster user's credential, or None for a certificate signed by --tls-ca. Raises Unauthorized and Unavailable."""
+        if certificate := connection.getpeercert():
+            units = _subject_values(certificate["subject"], "organizationalUnitName")  # type: ignore[arg-type]
+            if _USER_OU in units:
+                return await self._users.authenticate_certificate(connection.getpeercert(binary_form=True) or b"")
+            # --tls-ca may include the cluster's root
+            if units.isdisjoint(ROLES_BY_OU) and self._tls.is_signed_by_tls_ca(connection):
+                return None
+            raise Unauthorized(
+                "this certificate is of the cluster's authority, but no user's: `shoal user create` makes one"
+            )
+        if token := tickets.bearer_token(request):
+            return await self._users.authenticate_token(token)
+        if ticket := tickets.request_ticket_key(request):
+            return await self._users.redeem_ticket(ticket)
+        raise Unauthorized("a client certificate or a token is needed here: `shoal user create` on a manager makes one")
+
+
+async def _local_caller(request: web.Request) -> Caller:
+    connection = request.get_extra_info("socket")
+    if connection is None or connection.family != socket.AF_UNIX:
+        return Caller(address=request.remote or "")
+    _, user, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+    return Caller(_user_name_cache.get(user) or await asyncio.to_thread(_look_up_user_name, user))
+
+
+_user_name_cache: dict[int, str] = {}
+
+
+def _look_up_user_name(user: int) -> str:
+    """Look up and cache a user name. Blocking, since the user database may be remote."""
+    try:
+        _user_name_cache[user] = pwd.getpwuid(user).pw_name
+    except KeyError:
+        return str(user)
+    return _user_name_cache[user]
+
+
+def _subject_values(subject: Iterable[Iterable[tuple[str, str]]], field: str) -> set[str]:
+    return {value for names in subject for name, value in names if name == field}
+
+
+def _is_metrics_request(request: web.Request) -> bool:
+    return request.method == "GET" and _METRICS_PATH.fullmatch(request.path) is not None

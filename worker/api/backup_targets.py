@@ -1,0 +1,135 @@
+"""Serves the backup target endpoints under /shoal/v1/volumes/targets.
+
+The managers store targets for the whole cluster. A standalone node, or one without a manager, stores its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from urllib.parse import quote
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from common.api import http
+from common.errors import Conflict, InvalidArgument, NotFound, ShoalError
+from common.masking import mask_credentials
+from common.model import BackupTargetSpec, Target
+from common.model.base import EngineSpec
+from common.protocol.backup_api import BACKUP_SITE_PATH, TARGETS_PATH, BackupSite, BackupSiteRequest
+from worker.api.backups import VOLUMES_PATH
+from worker.membership.manager_api import ManagerApi
+from worker.membership.membership import Membership
+from worker.storage.backups.operations import BackupOperations
+from worker.storage.backups.targets import generate_repository_key, validate_target
+
+
+class TargetRequest(EngineSpec, frozen=True, kw_only=True):
+    """Requests a new target. `key` is the key of an existing repository."""
+
+    name: str
+    repository: str
+    env: list[str] = []
+    key: str = ""
+
+    def to_target(self) -> Target:
+        """Validate the request and convert it to a target. Raises InvalidArgument."""
+        pairs = [text.partition("=") for text in self.env]
+        if any(not name or not equals for name, equals, _ in pairs):
+            raise InvalidArgument("Env takes NAME=VALUE")
+        environment = {name: value for name, _, value in pairs}
+        target = Target(name=self.name, repository=self.repository, environment=environment, key=self.key)
+        validate_target(target)
+        return target
+
+
+class TargetSummary(EngineSpec, frozen=True, kw_only=True):
+    """Describes a target in a list. `cluster` is set if it is shared by all nodes."""
+
+    name: str
+    repository: str
+    env: list[str]
+    cluster: bool
+
+
+class TargetCreatedResponse(EngineSpec, frozen=True, kw_only=True):
+    """Reports a created target. `key` is a generated key, shown only once; `warning` explains why this node cannot use the target yet."""
+
+    key: str = ""
+    warning: str = ""
+
+
+class TargetEndpoints:
+    def __init__(self, backups: BackupOperations, manager: ManagerApi, membership: Membership) -> None:
+        self._backups = backups
+        self._manager = manager
+        self._membership = membership
+
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.get(f"{VOLUMES_PATH}/targets", self.list),
+            web.post(f"{VOLUMES_PATH}/targets", self.add),
+            web.delete(f"{VOLUMES_PATH}/targets/{{name:.+}}", self.remove),
+        ]
+
+    @property
+    def _uses_cluster_targets(self) -> bool:
+        return self._manager.has_local_manager and not self._membership.is_standalone
+
+    async def list(self, _: web.Request) -> web.Response:
+        """List the targets without their keys or credentials."""
+        own = [
+            TargetSummary(
+                name=mask_credentials(one.name),
+                repository=mask_credentials(one.repository),
+                env=sorted(one.environment),
+                cluster=False,
+            )
+            for one in self._backups.targets.list()
+        ]
+        shared = [
+            TargetSummary(name=one.name, repository=one.repository, env=one.variables, cluster=True)
+            for one in await self._cluster_targets()
+        ]
+        return http.json_response(sorted([*own, *shared], key=lambda one: one.name))
+
+    async def _cluster_targets(self) -> Sequence[BackupTargetSpec]:
+        if not self._uses_cluster_targets:
+            return ()
+        return msgspec.json.decode(await self._manager.call("GET", TARGETS_PATH), type=list[BackupTargetSpec])
+
+    async def add(self, request: web.Request) -> web.Response:
+        """Add a target, generating a key if none is known and initializing the repository if it does not exist."""
+        given = (await http.read_json(request, TargetRequest)).to_target()
+        targets = self._backups.targets
+        if any(one.name == given.name for one in targets.list()):
+            raise Conflict(f"a target named {given.name} is there already: remove it first, or choose another name")
+        known = given.key or targets.find_key(given.repository)
+        target = replace(given, key=known or generate_repository_key())
+        if self._uses_cluster_targets:
+            await self._manager.call("POST", TARGETS_PATH, target)
+            site = msgspec.json.decode(
+                await self._manager.call("POST", BACKUP_SITE_PATH, BackupSiteRequest(target=target.name)),
+                type=BackupSite,
+            )
+            target = targets.resolve_cluster_target(site.target or target)
+        else:
+            target = targets.add(target)
+        warning = ""
+        try:
+            async with http.while_connected(request):
+                await self._backups.ensure_repository(target)
+        except ShoalError as error:
+            warning = error.message
+        return http.json_response(TargetCreatedResponse(key="" if known else target.key, warning=warning), 201)
+
+    async def remove(self, request: web.Request) -> web.Response:
+        name = request.match_info["name"]
+        try:
+            self._backups.targets.remove(name)
+        except NotFound:
+            if not self._uses_cluster_targets:
+                raise
+            await self._manager.call("DELETE", f"{TARGETS_PATH}/{quote(name, safe='')}")
+        return http.empty_response()

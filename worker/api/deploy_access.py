@@ -1,0 +1,88 @@
+"""Restricts users with the deploy role to their stacks' task containers, and blocks operations that could escape them.
+
+Task ownership is checked with the manager, because container labels can be forged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any
+
+import msgspec
+from aiohttp import web
+
+from common.api.http import Handler, json_response, read_json
+from common.auth import caller
+from common.auth.caller import DEPLOY
+from common.auth.route_policy import ENTERS, LISTS, has_route_flag
+from common.errors import Forbidden, InvalidArgument, NotFound
+from common.net.tunnel_api import LOCATE_PATH, ContainerLocation
+from worker.api.http import route_name
+from worker.engine.bundle.exec_spec import ExecRequest
+from worker.engine.container.container import SERVICE_LABEL, TASK_LABEL
+from worker.host.node import Engine
+
+ManagerQuery = Callable[..., Awaitable[Any]]  # gets the manager's JSON at a path, or a default
+_EXEC_ROUTE = "POST /containers/{id}/exec"
+
+
+class DeployAccessControl:
+    """Enforces the deploy role. Its middleware must run inside the one that looks for missing containers on other nodes."""
+
+    def __init__(self, engine: Engine, ask: ManagerQuery) -> None:
+        self._engine = engine
+        self._query_manager = ask
+
+    @web.middleware
+    async def authorize(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Authorize the request and filter list responses. Raises NotFound and Forbidden."""
+        if caller.current().role != DEPLOY:
+            return await handler(request)
+        name = route_name(request)
+        if has_route_flag(name, LISTS):
+            return await self._filter_list_response(await handler(request))
+        if name == _EXEC_ROUTE and (await read_json(request, ExecRequest)).privileged:
+            raise Forbidden(f"a privileged exec is not for the role {DEPLOY}: leave --privileged out")
+        if "/containers/{id}" in name or "/exec/{id}" in name:
+            await self._check_container(name, request.match_info["id"])
+        return await handler(request)
+
+    async def _check_container(self, name: str, reference: str) -> None:
+        """Raise NotFound for other users' containers before any other error can reveal them. Also raises Forbidden."""
+        kind, what = ("exec", "exec instance") if "/exec/" in name else ("container", "container")
+        nothing = NotFound(f"No such {what}: {reference}", (kind, reference))
+        execs, containers = self._engine.execs, self._engine.containers
+        try:
+            found = execs.get(reference).container if kind == "exec" else containers.get(reference)
+        except InvalidArgument:  # an ambiguous id prefix may match other users' containers
+            raise nothing from None
+        place = await self._query_manager(f"{LOCATE_PATH}/{found.labels.get(TASK_LABEL) or '-'}", None)
+        if place is None:
+            raise nothing
+        check_container_entry(name, msgspec.convert(place, ContainerLocation))
+
+    async def _filter_list_response(self, response: web.StreamResponse) -> web.StreamResponse:
+        if not isinstance(response, web.Response) or response.status != 200:
+            return response
+        found = msgspec.json.decode(response.text or "")
+        services = await visible_service_ids(self._query_manager)
+        if isinstance(found, dict):
+            return json_response({**found, "Containers": _filter_by_service(services, found["Containers"])})
+        return json_response(_filter_by_service(services, found))
+
+
+async def visible_service_ids(ask: ManagerQuery) -> set[str]:
+    """Return the ids of the services that the caller is allowed to see."""
+    return {service["ID"] for service in await ask("/services", [])}
+
+
+def check_container_entry(name: str, place: ContainerLocation) -> None:
+    """Raise Forbidden if the route enters a container that has privileges the caller's own containers could not have."""
+    if has_route_flag(name, ENTERS) and place.closed:
+        raise Forbidden(
+            f"{place.task_name} {place.closed}, so only an admin may enter it", ("container", place.container_id)
+        )
+
+
+def _filter_by_service(services: set[str], containers: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+    return [container for container in containers if container["Labels"].get(SERVICE_LABEL) in services]

@@ -1,0 +1,61 @@
+"""Checks that this node can open TCP connections to its managers and configured registries."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+from yarl import URL
+
+from common.net.registry_address import parse_mirrors
+from common.protocol.checkup import WARNING, Finding
+from common.settings import Settings
+from worker.host.proxy_env import proxy_for_url
+from worker.membership.addresses import split_host_port
+
+CONNECT_TIMEOUT = 2.0  # seconds
+_MAX_CONCURRENT_PROBES = 10
+Address = tuple[str, int]
+
+
+def find_unreachable(addresses: Iterable[Address]) -> dict[Address, str]:
+    """Return the error for each address that does not accept a connection."""
+    wanted = list(dict.fromkeys(addresses))
+    with ThreadPoolExecutor(_MAX_CONCURRENT_PROBES) as pool:
+        reasons = [*pool.map(_connect_error, wanted)]
+    return {address: reason for address, reason in zip(wanted, reasons, strict=True) if reason}
+
+
+def _connect_error(address: Address) -> str:
+    try:
+        socket.create_connection(address, CONNECT_TIMEOUT).close()
+    except (OSError, UnicodeError) as error:
+        return getattr(error, "strerror", "") or str(error)
+    return ""
+
+
+def check_managers(addresses: Iterable[str]) -> Iterator[Finding]:
+    for (host, port), reason in find_unreachable(map(split_host_port, addresses)).items():
+        text = f"no connection to the manager at {host}, port {port}: {reason}"
+        step = f"if that manager runs, a firewall is in between: open port {port}/TCP of managers for all nodes"
+        yield Finding(level=WARNING, topic="ports", text=text, next=step)
+
+
+def check_registries(settings: Settings) -> Iterator[Finding]:
+    """Check the registry mirrors and caches, except those reached through a proxy."""
+    urls = [url for url in _registry_urls(settings) if url.host and proxy_for_url(url) is None]
+    for (host, port), reason in find_unreachable((url.host or "", url.port or 443) for url in urls).items():
+        text = f"no connection to the registry {host}, port {port}, which the settings name: {reason}"
+        step = "`--registry-mirrors` and `--registry-caches` name them; a proxy is set by HTTPS_PROXY"
+        yield Finding(level=WARNING, topic="registry", text=text, next=step)
+
+
+def _registry_urls(settings: Settings) -> Iterator[URL]:
+    from worker.images.distribution.endpoints import registry_host  # lazy: saves memory on nodes that never pull
+
+    for _, mirror in parse_mirrors(settings.registry_mirrors):
+        yield URL(mirror)
+    for text in settings.registry_caches:
+        name, _, url = text.partition("=")
+        yield URL(url or f"https://{registry_host(name)}")

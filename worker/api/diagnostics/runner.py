@@ -1,0 +1,71 @@
+"""Runs a node's doctor checks, each in its own thread and with a timeout.
+
+A disk or a subprocess can hang indefinitely. Such a check is reported as incomplete, and is not started again until it finishes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import Future
+from functools import partial
+
+from common.aio.daemon_thread import run_in_daemon_thread
+from common.protocol.checkup import Finding, check_failed_finding, run_check
+from common.settings import Settings
+from worker.api.diagnostics.checks import CHECKS, Check, CheckContext
+from worker.membership.membership import Membership
+from worker.membership.node_certificates import load_server_certificate
+
+CHECK_TIMEOUT = 5.0  # seconds
+
+
+class NodeChecker:
+    def __init__(
+        self,
+        settings: Settings,
+        membership: Membership,
+        checks: Sequence[Check] = CHECKS,
+        more: Callable[[], Iterable[Finding]] = tuple,
+    ) -> None:
+        """Set up the checks. `more` returns additional findings from other components of the daemon."""
+        self._settings = settings
+        self._membership = membership
+        self._checks = checks
+        self._extra_findings = more
+        files = {
+            "tls-cert": settings.tls_cert,
+            "registry-cert": settings.registry_cert,
+            "store-cert": settings.store_cert,
+        }
+        self._server_certificates = {
+            flag: found for flag, path in files.items() if (found := load_server_certificate(path))
+        }
+        self._running_checks: dict[tuple[Check, bool], Future[list[Finding]]] = {}
+
+    @property
+    def node_id(self) -> str:
+        return self._membership.node_id
+
+    @property
+    def is_refused(self) -> bool:
+        """Return whether the managers refuse this node, in which case the local manager's state is stale."""
+        return self._membership.is_refused
+
+    async def run_checks(self, repair: bool) -> list[Finding]:
+        member = self._membership
+        ward = CheckContext(self._settings, member.identity, member.error, self._server_certificates, repair)
+        found = await asyncio.gather(*(self._run_check(check, ward) for check in self._checks))
+        return [*(finding for told in found for finding in told), *self._extra_findings()]
+
+    async def _run_check(self, check: Check, ward: CheckContext) -> list[Finding]:
+        """Run one check. Concurrent callers share the same run and result."""
+        asked = (check, ward.repair)
+        if asked not in self._running_checks or self._running_checks[asked].done():
+            self._running_checks[asked] = run_in_daemon_thread(partial(run_check, check, ward), "checkup")
+        done, _ = await asyncio.wait({asyncio.wrap_future(self._running_checks[asked])}, timeout=CHECK_TIMEOUT)
+        return (
+            done.pop().result()
+            if done
+            else [check_failed_finding(check.__name__, f"it took longer than {CHECK_TIMEOUT:.0f} seconds")]
+        )

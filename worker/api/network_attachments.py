@@ -1,0 +1,43 @@
+"""Implements the network's `ControlPlane` over the manager API, to attach standalone containers to cluster networks."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from common.protocol import attachment_api
+from common.protocol.attachment_api import AttachRequest, AttachResponse, DetachRequest
+from worker.membership.manager_api import ManagerApi
+from worker.membership.membership import Membership
+from worker.network.base import LocalNodeInfo
+
+
+class AttachmentClient:
+    """Requests and releases cluster network attachments for this node's containers."""
+
+    def __init__(self, manager: ManagerApi, membership: Membership) -> None:
+        self._manager = manager
+        self._membership = membership
+
+    def local_node(self) -> LocalNodeInfo:
+        return LocalNodeInfo(node_id=self._membership.node_id, data_path=self._membership.data_path())
+
+    async def attach(
+        self, container_id: str, network: str, addresses: Sequence[str], names: Sequence[str]
+    ) -> AttachResponse:
+        """Request an attachment, waiting briefly for a manager that is starting."""
+        wish = AttachRequest(
+            node_id=self._membership.node_id,
+            container_id=container_id,
+            network=network,
+            addresses=[*addresses],
+            names=[*names],
+        )
+        answer = await self._manager.call_any("POST", attachment_api.ATTACHMENTS_PATH, wish)
+        return msgspec.json.decode(answer, type=AttachResponse)
+
+    async def detach(self, container_id: str, network_id: str) -> None:
+        """Release an attachment without waiting for a manager. If this fails, it is released in the next session."""
+        gone = DetachRequest(node_id=self._membership.node_id, container_id=container_id, network_id=network_id)
+        await self._manager.call_any("DELETE", attachment_api.ATTACHMENTS_PATH, gone, wait=False)

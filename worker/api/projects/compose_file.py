@@ -1,0 +1,69 @@
+"""Loads a local compose file, or its text, into a deployment for the managers."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import sys
+from asyncio.subprocess import DEVNULL, PIPE
+from pathlib import Path
+
+from common.api.parse import parse_object
+from common.auth import caller
+from common.errors import InvalidArgument, ShoalError
+from common.limits import MAX_COMPOSE_READER_MEMORY
+from common.model import Deployment
+from worker.host.locks import KeyedLocks
+from worker.host.node import Engine
+from worker.images.jobs import child_environment, parse_job_result
+
+COMPOSE_FILE_NAME = "compose.yaml"
+_LOAD_TIMEOUT = 60  # seconds for reading the file
+_caller_locks = KeyedLocks()
+
+
+async def load_compose_text(engine: Engine, stack: str, text: str) -> Deployment:
+    """Load a compose file from its text, with no other files available. Raises InvalidArgument listing all errors."""
+    async with engine.builder.workspace() as folder:
+        (folder / COMPOSE_FILE_NAME).write_text(text, encoding="utf-8")
+        return await load_compose_file(folder, COMPOSE_FILE_NAME, stack)
+
+
+async def load_compose_file(folder: Path, path: str, stack: str) -> Deployment:
+    """Load the compose file at `path` under `folder`. It can refer only to files in that directory. Raises InvalidArgument.
+
+    Each load needs a child process and its memory, so each caller's loads run one at a time.
+    """
+    async with _caller_locks[caller.current().name or stack]:
+        return await _load_in_child(folder, path, stack)
+
+
+async def _load_in_child(folder: Path, path: str, stack: str) -> Deployment:
+    job = {
+        "parent": os.getpid(),
+        "folder": str(folder),
+        "path": path,
+        "stack": stack,
+        "memory": MAX_COMPOSE_READER_MEMORY,
+    }
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, "-m", "worker.api.projects.reading", json.dumps(job),
+        stdin=DEVNULL, stdout=PIPE, env=child_environment(), cwd="/",
+    )  # fmt: skip
+    try:
+        async with asyncio.timeout(_LOAD_TIMEOUT):
+            answer, _ = await process.communicate()
+    except TimeoutError:
+        raise InvalidArgument(f"reading {path} takes longer than {_LOAD_TIMEOUT} seconds") from None
+    finally:
+        if process.returncode is None:
+            process.kill()
+            await process.wait()
+    if (process.returncode or 0) < 0:  # msgspec crashes when it runs out of memory
+        raise InvalidArgument(
+            f"reading {path} failed, probably because it takes more than {MAX_COMPOSE_READER_MEMORY >> 20} MiB of memory"
+        )
+    if process.returncode:
+        raise ShoalError(f"the process that reads {path} has failed: see the daemon's log")
+    return parse_object(parse_job_result(answer), Deployment)

@@ -1,0 +1,59 @@
+"""Resolves a stack's image tags to digests. The daemon that receives a deployment queries the registries, whichever client sent it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from common.api.parse import parse_object
+from common.compose.images import pin_from_distribution
+from common.errors import InvalidArgument, ShoalError
+from common.model import Deployment, PinnedImage
+from common.text.image_reference import Reference, parse_reference
+from worker.host.node import Engine
+from worker.images.distribution.credentials import (
+    ANONYMOUS,
+    AUTH_HEADER,
+    CONFIG_HEADER,
+    Credentials,
+    credentials_from_headers,
+    encode_auth_header,
+    try_credentials,
+)
+
+_MAX_CONCURRENT_LOOKUPS = 8
+
+
+async def pin_deployment_images(
+    engine: Engine, deployment: Deployment, headers: Mapping[str, str], cluster: Mapping[str, str]
+) -> Deployment:
+    """Add image digests and registry credentials for the services that lack them.
+
+    `headers` carries the client's credentials, in the format that builds use. `cluster` maps registries to the auth headers of
+    credentials stored in the cluster, which are not copied into services. A digest that cannot be resolved is omitted, and the
+    managers keep the previous one.
+    """
+    turns, wanted = asyncio.Semaphore(_MAX_CONCURRENT_LOOKUPS), dict[str, tuple[Reference, Credentials]]()
+    for name, service in deployment.project.get("services", {}).items():
+        if not deployment.only or name in deployment.only:
+            with suppress(InvalidArgument):  # the managers report invalid references
+                image = parse_reference(str(service.get("image") or ""))
+                given = {AUTH_HEADER: deployment.accounts.get(name, ""), CONFIG_HEADER: headers.get(CONFIG_HEADER, "")}
+                wanted[name] = image, credentials_from_headers(given, image.domain)
+
+    async def resolve_digest(image: Reference, account: Credentials) -> PinnedImage | None:
+        with suppress(ShoalError):
+            async with turns:
+                kept = credentials_from_headers({AUTH_HEADER: cluster.get(image.domain, "")}, image.domain)
+                found = await try_credentials((account, kept), lambda one: engine.distribution.describe(image, one))
+                return parse_object(pin_from_distribution(found), PinnedImage)
+        return None
+
+    asked = [*{one for name, one in wanted.items() if name not in deployment.images and not one[0].digest}]
+    told = dict(zip(asked, await asyncio.gather(*(resolve_digest(*one) for one in asked)), strict=True))
+    images = {name: found for name, one in wanted.items() if (found := told.get(one))}
+    own = {name: encode_auth_header(account) for name, (_, account) in wanted.items() if account != ANONYMOUS}
+    return replace(deployment, images=images | deployment.images, accounts=own | deployment.accounts)

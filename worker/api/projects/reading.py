@@ -1,0 +1,141 @@
+"""Parses a compose file in a child process: `python -m worker.api.projects.reading '{"parent": pid, "folder": …}'`.
+
+The file is untrusted and can refer to other files by path or symlink, so the process is chrooted to the project directory and
+runs as an unprivileged user. It writes one result to stdout, in the format of worker/images/child.py.
+"""
+
+from __future__ import annotations
+
+import codecs
+import csv
+import difflib
+import ipaddress
+import json
+import os
+import resource
+import signal
+import sys
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import msgspec
+import yaml
+
+import common.masking
+from common.compose.errors import ComposeError
+from common.compose.project import translate_project
+from common.composefile.bind_mounts import first_relative_source
+from common.composefile.contents import read_contents
+from common.composefile.dotenv import read_dotenv
+from common.composefile.load import Compose, load_compose
+from common.composefile.normalize import apply_profiles, legacy_services, normalize_project
+from common.errors import InvalidArgument
+from common.fs import textfiles
+from common.model import Deployment
+from worker.runtime.syscalls import die_with_parent
+
+_UNPRIVILEGED_ID = 65534
+# imported lazily elsewhere, so load them before the chroot
+_PRELOADED_MODULES = (
+    csv,
+    difflib,
+    ipaddress,
+    yaml,
+    common.masking,
+    textfiles,
+)
+_PRELOADED_ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be", "idna", "punycode")
+
+
+def read_project(path: str, stack: str) -> Deployment:
+    """Return the deployment that `shoal up` would send, without image digests. Raises InvalidArgument with each error's location."""
+    beside = os.path.join(os.path.dirname(path), ".env")
+    env = read_dotenv(beside, {}) if os.path.isfile(beside) else {}
+    compose = load_compose([path], {**env, "COMPOSE_PROJECT_NAME": stack}, as_project=True)
+    try:
+        compose, inactive = apply_profiles(compose, env.get("COMPOSE_PROFILES", ""))
+        if not compose["services"]:
+            raise ComposeError(
+                "services", "each has a profile, and COMPOSE_PROFILES in the .env beside the file names none of them"
+            )
+        _raise_errors([fault for name in compose["services"] for fault in _local_only_errors(name, compose)], compose)
+        sections, files = normalize_project(compose), read_contents(compose)
+    except ComposeError as fault:
+        _raise_errors([fault], compose)
+        raise
+    services, before = (
+        {name: _without_key(service, "profiles") for name, service in found.items()}
+        for found in (sections["services"], legacy_services(compose, sections))
+    )
+    project = {section: dict(entries) for section, entries in sections.items()} | {"services": services}
+    _raise_errors(translate_project(stack, project).faults, compose)
+    held = {f"{section}.{name}": data for section, found in files.items() for name, data in found.items()}
+    return Deployment(project=project, contents=held, before=before, inactive=inactive, notes=compose.warnings)
+
+
+def _raise_errors(faults: Sequence[ComposeError], compose: Compose) -> None:
+    """Raise InvalidArgument if there are any errors."""
+    if faults:
+        raise InvalidArgument("\n".join(map(compose.format_error, faults)))
+
+
+def _local_only_errors(name: str, compose: Compose) -> Iterator[ComposeError]:
+    """Yield errors for settings that need the project's files on the node: builds and relative bind mounts."""
+    if compose["services"][name].get("build"):
+        yield ComposeError(
+            f"services.{name}.build",
+            "the cluster builds no images itself: `shoal up` does, or build and push the image elsewhere, and name it by image",
+        )
+    if folder := first_relative_source(name, compose):
+        yield ComposeError(
+            f"services.{name}.volumes",
+            f"{folder} is a folder beside the file, which no node has: use configs, or a volume",
+        )
+
+
+def _without_key(service: dict[str, Any], key: str) -> dict[str, Any]:
+    return {name: value for name, value in service.items() if name != key}
+
+
+def _confine(folder: str) -> None:
+    """Chroot into `folder` and drop privileges.
+
+    No Python or C library module may be loaded afterward, because it would come from the untrusted directory.
+    """
+    for name in _PRELOADED_ENCODINGS:
+        codecs.lookup(name)
+    sys.modules["pwd"] = None  # type: ignore[assignment]  # by which "~name" is looked up
+    sys.meta_path.clear()
+    os.chroot(folder)
+    os.chdir("/")
+    os.setgroups([])
+    os.setresgid(_UNPRIVILEGED_ID, _UNPRIVILEGED_ID, _UNPRIVILEGED_ID)
+    os.setresuid(_UNPRIVILEGED_ID, _UNPRIVILEGED_ID, _UNPRIVILEGED_ID)
+
+
+def _encode_error(message: str) -> bytes:
+    return msgspec.json.encode({"error": InvalidArgument.code, "message": message})
+
+
+def main() -> int:
+    job = json.loads(sys.argv[1])
+    die_with_parent(signal.SIGKILL)
+    if os.getppid() != job["parent"]:
+        return 1  # the daemon died before the death signal was set
+    resource.setrlimit(resource.RLIMIT_AS, (job["memory"], job["memory"]))
+    _confine(job["folder"])
+    die_with_parent(signal.SIGKILL)  # changing the user clears the death signal
+    try:
+        answer = b'{"ok":' + msgspec.json.encode(read_project(job["path"].lstrip("/"), job["stack"])) + b"}"
+    except InvalidArgument as error:
+        answer = _encode_error(error.message)
+    except MemoryError:
+        answer = _encode_error(
+            f"reading {job['path']} takes more than {job['memory'] >> 20} MiB of memory: make the file smaller"
+        )
+    sys.stdout.buffer.write(answer)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

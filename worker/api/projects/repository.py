@@ -1,0 +1,78 @@
+"""Fetches a branch of a git repository and loads the project that its compose file describes."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from common.errors import InvalidArgument
+from common.fs.gitsource import GitSource, isolated_git_environment, uses_ssh
+from common.protocol.gitops_api import FetchProjectRequest, FetchProjectResponse
+from worker.api.projects.compose_file import load_compose_file
+from worker.api.projects.images import pin_deployment_images
+from worker.builder.gitclone import auth_token_env, fetch_repository, resolve_remote_commit
+from worker.host.node import Engine
+from worker.images.distribution.credentials import CONFIG_HEADER
+
+
+async def fetch_deployment(engine: Engine, wanted: FetchProjectRequest) -> FetchProjectResponse:
+    """Fetch the project and pin its images. Raises InvalidArgument, Unsupported."""
+    async with engine.builder.workspace() as folder:
+        found = await fetch_project(wanted, folder)
+    if found.deployment is None:
+        return found
+    return replace(
+        found,
+        deployment=await pin_deployment_images(
+            engine, found.deployment, {CONFIG_HEADER: wanted.accounts}, wanted.cluster
+        ),
+    )
+
+
+async def fetch_project(wanted: FetchProjectRequest, folder: Path) -> FetchProjectResponse:
+    """Fetch the project into the empty `folder`, without pinning images. The result has no deployment if the commit is unchanged."""
+    follow = wanted.follow
+    source = GitSource(follow.url, f"refs/heads/{follow.branch}" if follow.branch else "", submodules=False)
+    hosts = folder / "hosts"
+    hosts.write_text(wanted.hosts)
+    with _git_environment(source, wanted.key, hosts) as environment:
+        if (commit := await resolve_remote_commit(source, folder, environment)) == wanted.known:
+            return FetchProjectResponse(commit=commit, hosts=hosts.read_text())
+        place = await fetch_repository(source, folder, environment)
+    commit = (place / ".git" / "HEAD").read_text().strip()  # the branch may have advanced since the check
+    return FetchProjectResponse(
+        commit=commit, deployment=await load_compose_file(place, follow.path, wanted.stack), hosts=hosts.read_text()
+    )
+
+
+@contextmanager
+def _git_environment(source: GitSource, key: bytes, hosts: Path) -> Iterator[Mapping[str, str]]:
+    """Yield the environment in which git can authenticate to the source. An SSH key is kept in a memfd, never on disk."""
+    if not uses_ssh(source):
+        yield isolated_git_environment() | (auth_token_env(source, key) if key else {})
+        return
+    if not key:
+        raise InvalidArgument(f"{source.url} needs an SSH key: keep one in a secret of the cluster, and name that")
+    file = os.memfd_create("key")
+    try:
+        os.fchmod(file, 0o600)
+        os.write(file, key.strip() + b"\n")
+        options = (
+            *("BatchMode=yes", "IdentitiesOnly=yes", f"IdentityFile=/proc/{os.getpid()}/fd/{file}"),
+            *("StrictHostKeyChecking=accept-new", f"UserKnownHostsFile={hosts}", "LogLevel=ERROR"),
+        )
+        ssh = shlex.join(["ssh", "-F", "/dev/null", *(word for option in options for word in ("-o", option))])
+        yield isolated_git_environment() | {"GIT_SSH_COMMAND": ssh, "GIT_ALLOW_PROTOCOL": "ssh"}
+    except InvalidArgument as error:
+        if "Host key verification failed" not in error.message:
+            raise
+        raise InvalidArgument(
+            f"the host of {source.url} shows another SSH key than at first: if that is right, run `shoal stack follow` again"
+        ) from None
+    finally:
+        os.close(file)

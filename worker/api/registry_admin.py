@@ -1,0 +1,71 @@
+"""Serves the cluster registry's admin endpoints for `shoal registry`: usage, tags, deletion, garbage collection and configuration."""
+
+from __future__ import annotations
+
+import msgspec
+from aiohttp import web
+
+from common.api import http
+from common.errors import InvalidArgument, NotFound
+from common.protocol import registry_api
+from worker.images.registry.metadata import RegistryMetadata
+
+_PATH = "/shoal/v1/registry"
+
+
+class _RegistryAdminEndpoints:
+    def __init__(self, directory: RegistryMetadata) -> None:
+        self._directory = directory
+
+    async def repositories(self, _: web.Request) -> web.Response:
+        return http.json_response(await self._directory.usage())
+
+    async def tags(self, request: web.Request) -> web.Response:
+        repository = request.query.get("repository", "")
+        if not repository:
+            raise InvalidArgument("the parameter 'repository' is needed: whose tags")
+        found = await self._directory.list_names(registry_api.ListRequest(repository=repository))
+        if not found.known:
+            raise _repository_not_found(repository)
+        shown = []
+        for tag in found.names:
+            manifest = (await self._directory.find_manifest(repository, tag)).manifest
+            if manifest is not None:
+                shown.append({"tag": tag, **msgspec.to_builtins(manifest)})
+        return http.json_response(shown)
+
+    async def remove(self, request: web.Request) -> web.Response:
+        """Delete a tag, or a manifest with all its tags."""
+        repository, reference = request.query.get("repository", ""), request.query.get("reference", "")
+        if not (repository and reference):
+            raise InvalidArgument("the parameters 'repository' and 'reference' are needed: what to remove")
+        told = await self._directory.delete(repository, reference)
+        if not told.known:
+            raise _repository_not_found(repository)
+        if not told.done:
+            raise NotFound(f"there is no {reference} in {repository}", ("manifest", reference))
+        return http.empty_response()
+
+    async def collect(self, request: web.Request) -> web.Response:
+        return http.json_response(
+            await self._directory.collect_garbage(await http.read_json(request, registry_api.CollectGarbage))
+        )
+
+    async def configure(self, request: web.Request) -> web.Response:
+        await self._directory.configure(await http.read_json(request, registry_api.ConfigureRequest))
+        return http.empty_response()
+
+
+def _repository_not_found(repository: str) -> NotFound:
+    return NotFound(f"the cluster's registry has no repository {repository}", ("repository", repository))
+
+
+def routes(directory: RegistryMetadata) -> list[web.RouteDef]:
+    endpoints = _RegistryAdminEndpoints(directory)
+    return [
+        web.get(f"{_PATH}/usage", endpoints.repositories),
+        web.get(f"{_PATH}/tags", endpoints.tags),
+        web.delete(f"{_PATH}/manifests", endpoints.remove),
+        web.post(f"{_PATH}/collect", endpoints.collect),
+        web.post(f"{_PATH}/configure", endpoints.configure),
+    ]

@@ -1,0 +1,75 @@
+"""Forwards SSH agents for POST /build. The client offers connections, which wait until a build command uses the agent."""
+
+from __future__ import annotations
+
+import asyncio
+from asyncio import StreamReader, StreamWriter
+from contextlib import suppress
+
+from aiohttp import web
+
+from common.aio.rendezvous import Rendezvous
+from common.errors import InvalidArgument
+from worker.api.http import RAW_STREAM_TYPE, HijackedConnection, hijack
+
+AGENT_PATH = "/shoal/v1/build/agent"
+_CHUNK_SIZE = 32 << 10
+# a connection from the build, and an event set when it closes
+_AgentConnection = tuple[StreamReader, StreamWriter, asyncio.Event]
+
+
+class SshAgentBroker:
+    def __init__(self) -> None:
+        self._offers: Rendezvous[asyncio.Future[_AgentConnection]] = Rendezvous()  # keyed by (build id, agent id)
+
+    async def offer(self, request: web.Request) -> web.StreamResponse:
+        """Accept a single-use agent connection. The client opens the next one when this one is taken."""
+        build, id = request.query.get("build", ""), request.query.get("id", "")
+        if not build or not id:
+            raise InvalidArgument("name the build by build=… and the agent by id=…")
+        await request.read()
+        wire = await hijack(request, RAW_STREAM_TYPE)
+        taken: asyncio.Future[_AgentConnection] = asyncio.get_running_loop().create_future()
+        # an agent never writes first, so this completes only on disconnect
+        gone: asyncio.Future[bytes] = asyncio.create_task(wire.read())
+        try:
+            with self._offers.offer((build, id), taken):
+                await asyncio.wait((taken, gone), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            gone.cancel()
+        if taken.done():
+            reader, writer, ended = taken.result()
+            try:
+                await _relay(reader, writer, wire)
+            finally:
+                ended.set()
+        return wire
+
+    async def forward(self, build: str, id: str, reader: StreamReader, writer: StreamWriter) -> None:
+        """Relay a build's connection to the agent until either side closes. Return silently if the client offers no connection."""
+        with suppress(TimeoutError):
+            taken = await self._offers.get((build, id), take=True)
+            ended = asyncio.Event()
+            taken.set_result((reader, writer, ended))
+            await ended.wait()
+
+
+async def _relay(reader: StreamReader, writer: StreamWriter, wire: HijackedConnection) -> None:
+    async def copy_requests() -> None:
+        with suppress(ConnectionError):
+            while data := await reader.read(_CHUNK_SIZE):
+                await wire.send(data)
+
+    async def copy_responses() -> None:
+        with suppress(ConnectionError):
+            while data := await wire.read():
+                writer.write(data)
+                await writer.drain()
+
+    both = [asyncio.create_task(copy_requests()), asyncio.create_task(copy_responses())]
+    try:
+        await asyncio.wait(both, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for one in both:
+            one.cancel()
+        await asyncio.wait(both)

@@ -1,0 +1,70 @@
+"""Lists the task containers of all nodes (`GET /shoal/v1/containers`) and finds standalone containers by name or ID.
+
+Standalone containers can be found only on nodes that run with `--managers-reach all`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+from urllib.parse import quote
+
+import msgspec
+from aiohttp import web
+
+from common.api.http import json_response, query_int, while_connected
+from common.errors import InvalidArgument, ShoalError
+from common.net.tunnel_api import LOCATE_PATH, ContainerLocation, NodeLocation
+from worker.api.tunnel.pool import TunnelPool
+from worker.membership.manager_api import ManagerApi
+
+LIST_TIMEOUT = 15.0  # seconds per node
+FIND_TIMEOUT = 3.0  # seconds per node; short, because it delays every "no such container" error
+
+
+class _ContainerRef(msgspec.Struct):
+    id: str = msgspec.field(name="Id")
+    name: str = msgspec.field(name="Name")
+
+
+def routes(manager: ManagerApi, pool: TunnelPool) -> list[web.RouteDef]:
+    async def list_containers(request: web.Request) -> web.Response:
+        """List containers, taking the query parameters of GET /containers/json. `Warnings` has an entry for each missing node."""
+        limit = query_int(request, "limit", 0) or 0
+        query = request.rel_url.without_query_params("limit").raw_query_string
+        manager.require_local_manager()
+        places = msgspec.json.decode(await manager.call("GET", LOCATE_PATH), type=list[NodeLocation])
+        found: list[dict[str, Any]] = []
+        warnings = []
+        async with while_connected(request):
+            for place, told in await pool.get_all(places, f"/containers/json?{query}", LIST_TIMEOUT):
+                if isinstance(told, InvalidArgument):
+                    raise told
+                if isinstance(told, ShoalError):
+                    warnings.append(f"the containers of node {place.host} are missing: {told.message}")
+                else:
+                    found += [container | {"Node": place.host} for container in told]
+        found.sort(key=lambda container: container["Created"], reverse=True)
+        return json_response({"Containers": found[:limit] if limit > 0 else found, "Warnings": sorted(warnings)})
+
+    return [web.get(LOCATE_PATH, list_containers)]
+
+
+async def find_standalone_container(
+    pool: TunnelPool, places: Sequence[NodeLocation], name: str
+) -> ContainerLocation | None:
+    """Search the nodes for a standalone container, skipping those that fail. Raises InvalidArgument if several have a match."""
+    answers = await pool.get_all(places, f"/containers/{quote(name, safe='')}/json", FIND_TIMEOUT)
+    found = [(place, told) for place, told in answers if not isinstance(told, ShoalError)]
+    if len(found) > 1:
+        hosts = ", ".join(sorted(place.host for place, _ in found))
+        raise InvalidArgument(f"several nodes have a container {name} ({hosts}): use its id")
+    return _container_location(*found[0]) if found else None
+
+
+def _container_location(node: NodeLocation, told: Any) -> ContainerLocation:
+    container = msgspec.convert(told, _ContainerRef)
+    fields = msgspec.structs.asdict(node)
+    return ContainerLocation(
+        task_id="", task_name=container.name.removeprefix("/"), container_id=container.id, **fields
+    )

@@ -1,0 +1,167 @@
+"""Pools connections to the tunnel servers of all nodes, including this one. Each connection carries one request at a time."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from typing import Any, NamedTuple
+
+import aiohttp
+import msgspec
+
+from common.errors import NotFound, ShoalError, Unavailable, error_from_status
+from common.net.error_messages import describe_request_error
+from common.net.keepalive import keepalive_socket, reset_on_close
+from common.net.tunnel_api import TUNNEL_PATH, NodeLocation
+from worker.api.tunnel.stream import CHUNK_SIZE, TunnelStream, WebSocketStream, abort_on_disconnect
+from worker.images.p2p.peers import CONNECT_TIMEOUT, GRANT_HEADER
+from worker.membership.membership import Membership
+
+DRAIN_TIMEOUT = (
+    0.2  # seconds for a response to finish after its client disconnects, as clients do once they have read it all
+)
+IDLE_TIMEOUT = 15.0  # seconds; opening a connection takes longer than most requests
+MAX_CONCURRENT_NODES = 32  # per cluster-wide query
+LocalConnector = Callable[[], AbstractAsyncContextManager[TunnelStream]]
+
+
+class TunnelNotServed(NotFound):
+    """Reports that the node runs an earlier release or does not serve other nodes."""
+
+
+class _Connection(NamedTuple):
+    node_id: str
+    session: aiohttp.ClientSession
+    carrier: aiohttp.ClientWebSocketResponse
+
+    @property
+    def is_open(self) -> bool:
+        connection = self.carrier.get_extra_info("socket")
+        return not self.carrier.closed and connection is not None and connection.fileno() >= 0
+
+    async def close(self) -> None:
+        reset_on_close(self.carrier.get_extra_info("socket"))
+        await self.session.close()
+
+
+class TunnelPool:
+    """Opens and reuses tunnel connections. `own` connects to this node's own tunnel server."""
+
+    def __init__(self, membership: Membership, own: LocalConnector) -> None:
+        self._membership = membership
+        self._connect_local = own
+        self._idle: dict[_Connection, asyncio.TimerHandle] = {}  # with their expiry timers
+        self._closing: set[asyncio.Task[None]] = set()
+
+    @asynccontextmanager
+    async def connect(self, place: NodeLocation) -> AsyncIterator[TunnelStream]:
+        """Yield a stream for one request, whose response must be read to the end. Raises TunnelNotServed, Unavailable."""
+        if place.node_id == self._membership.node_id:
+            async with self._connect_local() as own:
+                yield own
+            return
+        connection = self._take_idle(place) or await self._open(place)
+        stream = WebSocketStream(connection.carrier)
+        try:
+            async with abort_on_disconnect(connection.carrier.get_extra_info("socket")):
+                yield stream
+                await stream.finish()
+        except BaseException as error:
+            if isinstance(error, ConnectionError) and await _try_drain(stream):
+                self._return_to_pool(connection)
+            else:
+                await connection.close()
+            raise
+        self._return_to_pool(connection)
+
+    async def get(self, place: NodeLocation, target: str) -> Any:
+        """GET `target` from a node and decode the JSON. Raises the node's error, TunnelNotServed or Unavailable."""
+        data = bytearray()
+        async with self.connect(place) as stream:
+            await stream.send(f"GET {target} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n".encode())
+            while piece := await stream.read():
+                data += piece
+        head, _, body = bytes(data).partition(b"\r\n\r\n")
+        try:
+            status, document = int(head.split()[1]), msgspec.json.decode(body)
+        except (IndexError, ValueError):
+            raise Unavailable("its answer was cut short") from None
+        if status != 200:
+            raise error_from_status(status, document["message"])
+        return document
+
+    async def get_all(
+        self, places: Sequence[NodeLocation], target: str, limit: float
+    ) -> list[tuple[NodeLocation, Any]]:
+        """GET `target` from all nodes concurrently. Return each node's JSON or ShoalError. `limit` is the timeout per node, in seconds."""
+        free = asyncio.Semaphore(MAX_CONCURRENT_NODES)
+
+        async def query_node(place: NodeLocation) -> tuple[NodeLocation, Any]:
+            try:
+                async with free, asyncio.timeout(limit):
+                    return place, await self.get(place, target)
+            except ShoalError as error:
+                return place, error
+            except OSError as error:
+                return place, Unavailable(describe_request_error(error))
+
+        return await asyncio.gather(*map(query_node, places))
+
+    def _return_to_pool(self, connection: _Connection) -> None:
+        self._idle[connection] = asyncio.get_running_loop().call_later(IDLE_TIMEOUT, self._expire, connection)
+
+    async def close(self) -> None:
+        for connection, timer in self._idle.items():
+            timer.cancel()
+            await connection.close()
+        self._idle.clear()
+        await asyncio.gather(*self._closing)
+
+    def _take_idle(self, place: NodeLocation) -> _Connection | None:
+        found = next((one for one in self._idle if one.node_id == place.node_id and one.is_open), None)
+        if found is not None:
+            self._idle.pop(found).cancel()
+        return found
+
+    def _expire(self, connection: _Connection) -> None:
+        del self._idle[connection]
+        task = asyncio.get_running_loop().create_task(connection.close())
+        self._closing.add(task)
+        task.add_done_callback(self._closing.discard)
+
+    async def _open(self, place: NodeLocation) -> _Connection:
+        tls = self._membership.tls
+        if tls is None or not (place.address and place.grant):
+            raise TunnelNotServed(f"node {place.host} is down, or serves no other nodes", ("node", place.node_id))
+        session = aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(socket_factory=keepalive_socket, ssl=tls.nodes),
+            timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT),
+        )
+        try:
+            async with asyncio.timeout(2 * CONNECT_TIMEOUT):
+                headers, url = {GRANT_HEADER: place.grant}, f"https://{place.address}{TUNNEL_PATH}"
+                carrier = await session.ws_connect(url, headers=headers, max_msg_size=2 * CHUNK_SIZE)
+                return _Connection(place.node_id, session, carrier)
+        except BaseException as error:
+            await session.close()
+            if isinstance(error, aiohttp.WSServerHandshakeError):
+                if error.status == 404:
+                    raise TunnelNotServed(
+                        f"node {place.host} is of an earlier release", ("node", place.node_id)
+                    ) from None
+                raise Unavailable(f"node {place.host} refuses this one (status {error.status})") from None
+            if isinstance(error, aiohttp.ClientError | OSError):
+                raise Unavailable(
+                    f"node {place.host} cannot be reached at {place.address} ({describe_request_error(error)})"
+                ) from None
+            raise
+
+
+async def _try_drain(stream: WebSocketStream) -> bool:
+    """Return whether the stream finishes soon enough for the connection to be reused."""
+    with suppress(ConnectionError, TimeoutError):
+        async with asyncio.timeout(DRAIN_TIMEOUT):
+            await stream.finish()
+            return True
+    return False

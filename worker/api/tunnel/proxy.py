@@ -1,0 +1,243 @@
+"""Forwards requests for containers that do not exist on this manager node to the node that has them.
+
+Requests for endpoints that cannot be tunneled fail with an error that names that node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import time
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, NamedTuple
+from urllib.parse import quote
+
+import msgspec
+from aiohttp import web
+
+from common.api.http import Handler, has_response_started, json_response
+from common.auth import caller
+from common.auth.caller import VIEW
+from common.auth.route_policy import DUPLEX, TUNNEL, has_route_flag
+from common.errors import NotFound, Unavailable
+from common.net.tunnel_api import LOCATE_PATH, ContainerLocation, NodeLocation
+from worker.api.deploy_access import check_container_entry
+from worker.api.http import HijackedConnection, route_name, take_over_connection
+from worker.api.tunnel.listing import find_standalone_container
+from worker.api.tunnel.pool import TunnelNotServed, TunnelPool
+from worker.api.tunnel.stream import CHUNK_SIZE, TunnelStream, abort_on_disconnect, relay_streams
+from worker.membership.membership import Membership
+
+# returns the manager's JSON for a path, or a default if this node has no manager
+ManagerQuery = Callable[..., Awaitable[Any]]
+MAX_CACHED_EXECS = 10_000  # the oldest are evicted
+EXEC_CACHE_TTL, CONTAINER_CACHE_TTL = 60.0, 1.0  # seconds
+_EXEC_ID_PATTERN = re.compile(rb'"Id":\s*"([0-9a-f]+)"')
+# hop-by-hop headers, and credentials meant for this node only
+_STRIPPED_HEADERS = {
+    "connection",
+    "content-length",
+    "transfer-encoding",
+    "keep-alive",
+    "expect",
+    "authorization",
+    "cookie",
+    caller.CALLER_HEADER.lower(),
+}
+_INSPECT_ENDPOINT, _EXEC_ENDPOINT = "GET /containers/{id}/json", "POST /containers/{id}/exec"
+_UNKNOWN_ENDPOINT_BODY = b'"page not found"'  # a node's response for an endpoint that it does not have
+
+
+class _CachedLocation(NamedTuple):
+    """Caches a container's location for the caller `asker`, until the monotonic time `until`."""
+
+    place: ContainerLocation
+    asker: caller.Caller
+    until: float
+
+    @property
+    def is_valid(self) -> bool:
+        return self.asker == caller.current() and time.monotonic() < self.until
+
+
+def _cache_entry(place: ContainerLocation, seconds: float) -> _CachedLocation:
+    return _CachedLocation(place, caller.current(), time.monotonic() + seconds)
+
+
+class TunnelProxy:
+    """Forwards container and exec requests to other nodes. Install `middleware` in the Engine API."""
+
+    def __init__(self, ask: ManagerQuery, membership: Membership, pool: TunnelPool) -> None:
+        self._query_manager = ask
+        self._membership = membership
+        self._pool = pool
+        self._exec_locations: OrderedDict[str, _CachedLocation] = OrderedDict()  # by exec ID
+        # only the latest; clients inspect a container before using it
+        self._last_inspected: dict[str, _CachedLocation] = {}
+
+    @web.middleware
+    async def middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        try:
+            return await handler(request)
+        except NotFound as error:
+            name = next((name for kind, name in error.objects if kind in ("container", "exec")), "")
+            if has_response_started(request):
+                raise
+            place = await self._locate(name)
+            if place is None or (place.node_id == self._membership.node_id and place.container_id.startswith(name)):
+                raise
+            endpoint = route_name(request)
+            where = f"this task's container is {place.task_name} on node {place.host}"
+            if not place.task_id:
+                where = f"it is on node {place.host}"
+            check_container_entry(endpoint, place)
+            if endpoint == _INSPECT_ENDPOINT and place.task_id and place.task_id.startswith(name):
+                # `docker inspect` tries the task next and should show that instead.
+                raise NotFound(f"{error.message}: {where}: use that name", *error.objects) from None
+            if not has_route_flag(endpoint, TUNNEL):
+                hint = "use that name" if place.node_id == self._membership.node_id else "ask there"
+                raise NotFound(f"{error.message}: {where}: {hint}", *error.objects) from None
+            if endpoint == _INSPECT_ENDPOINT:
+                self._last_inspected = {name: _cache_entry(place, CONTAINER_CACHE_TTL)}
+                if caller.current().role == VIEW:
+                    return await self._inspect_redacted(request, place)
+            return await self._forward(request, endpoint, place, f"{error.message}: {where}")
+
+    async def _locate(self, name: str) -> ContainerLocation | None:
+        seen = self._exec_locations.get(name) or self._last_inspected.pop(name, None)
+        if seen is not None and seen.is_valid:
+            return seen.place
+        asked = (seen.place.task_id or seen.place.container_id) if seen else name
+        found = await self._query_manager(f"{LOCATE_PATH}/{quote(asked, safe='')}", None) if name else None
+        if found is not None:
+            return msgspec.convert(found, ContainerLocation)
+        return await self._locate_standalone(asked) if name and caller.current().role == caller.ADMIN else None
+
+    async def _locate_standalone(self, name: str) -> ContainerLocation | None:
+        found = msgspec.convert(await self._query_manager(LOCATE_PATH, [], open="1"), list[NodeLocation])
+        places = [place for place in found if place.node_id != self._membership.node_id]
+        return await find_standalone_container(self._pool, places, name) if places else None
+
+    async def _inspect_redacted(self, request: web.Request, place: ContainerLocation) -> web.Response:
+        """Return the inspect document as a local response, so that it is redacted for the view role."""
+        return json_response(await self._pool.get(place, _rewrite_target(request, _INSPECT_ENDPOINT, place)))
+
+    async def _forward(
+        self, request: web.Request, endpoint: str, place: ContainerLocation, sentence: str
+    ) -> web.StreamResponse:
+        """Relay the request and its response.
+
+        Raises NotFound or Unavailable if the node cannot serve it. The error starts with `sentence`, which says where the
+        container is.
+        """
+        client: HijackedConnection | None = None
+        try:
+            async with self._pool.connect(place) as stream, abort_on_disconnect(request.get_extra_info("socket")):
+                await _send_request(request, _build_request_head(request, endpoint, place), stream)
+                answer, is_whole = await _read_response_start(stream, endpoint, place.host)
+                client = take_over_connection(request)
+                if endpoint == _EXEC_ENDPOINT:
+                    self._cache_exec_location(answer, place)
+                asker = _HijackedClient(client, two_ways=has_route_flag(endpoint, DUPLEX))
+                if answer:
+                    await asker.send(answer)
+                if not is_whole:
+                    await relay_streams(asker, stream)
+        except TunnelNotServed as error:
+            why = f", because {error.message}" if place.address else ""
+            raise NotFound(f"{sentence}: ask there{why}", ("container", place.container_id)) from None
+        except Unavailable as error:
+            raise Unavailable(f"{sentence}: ask there, because {error.message}") from None
+        except ConnectionError as error:
+            if client is None:
+                raise Unavailable(f"{sentence}, and the connection to it has ended ({error}): try again") from None
+        return client
+
+    def _cache_exec_location(self, answer: bytes, place: ContainerLocation) -> None:
+        """Cache the location of the new exec named in an exec create response."""
+        if made := _EXEC_ID_PATTERN.search(answer):
+            self._exec_locations[made[1].decode()] = _cache_entry(place, EXEC_CACHE_TTL)
+            if len(self._exec_locations) > MAX_CACHED_EXECS:
+                self._exec_locations.popitem(last=False)
+
+
+async def _read_response_start(stream: TunnelStream, endpoint: str, host: str) -> tuple[bytes, bool]:
+    """Return the start of the response and whether it is complete. Raises TunnelNotServed."""
+    if has_route_flag(endpoint, DUPLEX):
+        return b"", False  # the client may send before it receives anything
+    answer = await stream.read()
+    is_missing = answer.startswith(b"HTTP/1.1 404")
+    if not (is_missing or endpoint == _EXEC_ENDPOINT):
+        return answer, not answer
+    while piece := await stream.read():
+        answer += piece
+    if is_missing and _UNKNOWN_ENDPOINT_BODY in answer:
+        raise TunnelNotServed(f"node {host} is of an earlier release")
+    return answer, True
+
+
+class _HijackedClient:
+    """Adapts the client's hijacked connection to ClientStream."""
+
+    def __init__(self, client: HijackedConnection, *, two_ways: bool) -> None:
+        self._client = client
+        self._is_duplex = two_ways
+        self._response_started = False
+
+    async def read(self) -> bytes:
+        data = await self._client.read()
+        if not (data or self._is_duplex):
+            raise ConnectionResetError("the client went away")
+        return data
+
+    async def send(self, data: bytes) -> None:
+        await self._client.send(data)
+        if self._is_duplex and not self._response_started:
+            await self._client.wait_until_headers_read()
+        self._response_started = True
+
+    async def write_eof(self) -> None:
+        """Do nothing: the connection is closed when the handler returns."""
+
+    async def wait_disconnected(self) -> None:
+        await asyncio.Event().wait()  # abort_on_disconnect() already watches the socket
+
+
+def _rewrite_target(request: web.Request, endpoint: str, place: ContainerLocation) -> str:
+    parts = request.rel_url.raw_path.split("/")
+    if "/containers/{id}" in endpoint:
+        parts[parts.index("containers") + 1] = place.container_id
+    return "/".join(parts) + (f"?{request.rel_url.raw_query_string}" if request.rel_url.raw_query_string else "")
+
+
+def _build_request_head(request: web.Request, endpoint: str, place: ContainerLocation) -> bytes:
+    """Return the client's request line and headers, with the container name, connection headers and credentials replaced."""
+    upgrade = "upgrade" in request.headers.get("Connection", "").lower()
+    lines = [
+        f"{request.method} {_rewrite_target(request, endpoint, place)} HTTP/1.1".encode(),
+        b"Connection: " + (b"Upgrade" if upgrade else b"close"),
+    ]
+    lines += [
+        name + b": " + text for name, text in request.raw_headers if name.decode().lower() not in _STRIPPED_HEADERS
+    ]
+    lines += [f"{name}: {text}".encode() for name, text in caller.caller_headers().items()]
+    return b"\r\n".join(lines) + b"\r\n"
+
+
+async def _send_request(request: web.Request, head: bytes, stream: TunnelStream) -> None:
+    """Send `head`, the body's framing header and the body.
+
+    If the server stops accepting an upload, it has already responded, so the rest of the client's body is read and discarded.
+    """
+    if request.method != "PUT":
+        data = await request.read()
+        await stream.send(head + b"Content-Length: %d\r\n\r\n" % len(data) + data)
+        return
+    await stream.send(head + b"Transfer-Encoding: chunked\r\n\r\n")
+    async for piece in request.content.iter_chunked(CHUNK_SIZE):
+        with suppress(ConnectionError):
+            await stream.send(b"%x\r\n" % len(piece) + piece + b"\r\n")
+    with suppress(ConnectionError):
+        await stream.send(b"0\r\n\r\n")

@@ -1,0 +1,115 @@
+"""Serves the part of this node's Engine API that manager nodes may use: the endpoints marked in common/auth/route_policy.py.
+
+Only task containers are accessible, unless the daemon runs with `--managers-reach all`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager, suppress
+
+import msgspec
+from aiohttp import web
+
+from common.api import http
+from common.api.http import Handler, json_response
+from common.auth import caller
+from common.auth.route_policy import TUNNEL, has_route_flag
+from common.errors import Forbidden
+from common.net.keepalive import enable_keepalive
+from worker.api.audit import AuditLog
+from worker.api.server import create_api_app, create_api_runner
+from worker.api.tunnel.stream import CHUNK_SIZE, LocalStream, WebSocketStream, abort_on_disconnect, relay_streams
+from worker.engine.container.container import TASK_LABEL
+from worker.host.node import Engine
+
+LIST_ENDPOINT = "GET /containers/json"
+
+
+class TunnelServer:
+    """Serves tunneled requests. `serve` handles manager nodes on the peer port, and `connect` this node's own requests."""
+
+    def __init__(self, runner: web.AppRunner) -> None:
+        self._runner = runner
+
+    @asynccontextmanager
+    async def connect(self) -> AsyncIterator[LocalStream]:
+        loop = asyncio.get_running_loop()
+        here, there = socket.socketpair()
+        try:
+            await loop.connect_accepted_socket(self._runner.server, there)  # type: ignore[arg-type]
+        except BaseException:
+            here.close()
+            there.close()
+            raise
+        stream = LocalStream(*await asyncio.open_unix_connection(sock=here, limit=CHUNK_SIZE))
+        try:
+            yield stream
+        finally:
+            stream.close()
+
+    async def serve(self, request: web.Request) -> web.StreamResponse:
+        carrier = web.WebSocketResponse(compress=False, max_msg_size=2 * CHUNK_SIZE, timeout=1.0)
+        await carrier.prepare(request)
+        if (connection := request.get_extra_info("socket")) is not None:
+            enable_keepalive(connection)
+        with suppress(ConnectionError):
+            async with abort_on_disconnect(connection):
+                while first := await WebSocketStream(carrier).read():
+                    asker = WebSocketStream(carrier, first)
+                    async with self.connect() as server:
+                        await relay_streams(asker, server)
+                    await asker.finish()
+        await carrier.close()
+        return carrier
+
+
+@asynccontextmanager
+async def run_tunnel_server(
+    engine: Engine, routes: Iterable[web.RouteDef], audit: AuditLog | None
+) -> AsyncIterator[TunnelServer]:
+    """Run a tunnel server for the duration of the block. `routes` is the whole Engine API, which is filtered here."""
+
+    @web.middleware
+    async def restrict_to_tasks(request: web.Request, handler: Handler) -> web.StreamResponse:
+        caller.set_caller(caller.caller_from_headers(request.headers))
+        if (name := request.match_info.get("id")) is not None:
+            _check_task_container(engine, request, name)
+        response = await handler(request)
+        if (
+            request.path.endswith(LIST_ENDPOINT.split()[1])
+            and isinstance(response, web.Response)
+            and response.status == 200
+        ):
+            found = msgspec.json.decode(response.text or "[]")
+            return json_response([container for container in found if TASK_LABEL in container["Labels"]])
+        return response
+
+    everything = engine.settings.managers_reach == "all"
+    app = create_api_app(
+        [route for route in routes if has_route_flag(f"{route.method} {route.path}", TUNNEL)], audit=audit
+    )
+    app.middlewares.append(_adopt_caller if everything else restrict_to_tasks)
+    runner = create_api_runner(app)
+    await runner.setup()
+    try:
+        yield TunnelServer(runner)
+    finally:
+        await http.shutdown_server(runner)
+
+
+@web.middleware
+async def _adopt_caller(request: web.Request, handler: Handler) -> web.StreamResponse:
+    caller.set_caller(caller.caller_from_headers(request.headers))
+    return await handler(request)
+
+
+def _check_task_container(engine: Engine, request: web.Request, name: str) -> None:
+    """Raise Forbidden unless the container or exec belongs to a task, or NotFound if it does not exist."""
+    resource = request.match_info.route.resource
+    of_exec = resource is not None and "/exec/{id}" in resource.canonical
+    container = engine.execs.get(name).container if of_exec else engine.containers.get(name)
+    if TASK_LABEL not in container.labels:
+        raise Forbidden(f"container {name} is of no task: it is reached on its own node only", ("container", name))

@@ -1,0 +1,156 @@
+"""Streams the resource usage of all tasks and nodes. Each node samples on request, and the node serving the dashboard aggregates.
+
+Nothing is sampled while no client is subscribed, and all subscribers share the same samples.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Any, TypeVar
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from common.api import http
+from common.auth import caller
+from common.auth.caller import DEPLOY
+from common.net.tunnel_api import LOCATE_PATH, NodeLocation
+from worker.api.tunnel.pool import TunnelPool
+from worker.engine.http_stats import HttpStats, http_rates, merge_http_stats
+from worker.engine.resource_usage import UsageCounters, UsageSample, sample_node_usage
+from worker.host.node import Engine
+from worker.membership.manager_api import ManagerApi
+
+NODE_USAGE_PATH = "/shoal/v1/usage"
+CLUSTER_USAGE_PATH = "/shoal/v1/cluster/usage"
+SAMPLE_INTERVAL = 4.0  # seconds; short enough to keep pooled connections open
+_INITIAL_SAMPLE_INTERVAL = 1.0  # seconds between the first two samples, since rates need two
+
+T = TypeVar("T")
+NodeSamples = Mapping[str, UsageSample]  # by node ID
+
+
+def routes(engine: Engine) -> list[web.RouteDef]:
+    return [web.get(NODE_USAGE_PATH, partial(_get_node_usage, engine))]
+
+
+async def _get_node_usage(engine: Engine, _: web.Request) -> web.Response:
+    return http.json_response(await sample_node_usage(engine))
+
+
+class ClusterUsage:
+    def __init__(self, manager: ManagerApi, pool: TunnelPool) -> None:
+        self._manager = manager
+        self._pool = pool
+        self._sample_lock = asyncio.Lock()
+        self._previous: NodeSamples = {}
+        self._current: NodeSamples = {}
+        self._next_sample_at = 0.0  # monotonic time
+
+    def routes(self) -> list[web.RouteDef]:
+        return [web.get(CLUSTER_USAGE_PATH, self._stream_usage)]
+
+    async def _stream_usage(self, request: web.Request) -> web.StreamResponse:
+        self._manager.require_local_manager()
+        return await http.stream_response(request, self._usage_lines(), "application/x-ndjson")
+
+    async def _usage_lines(self) -> AsyncGenerator[bytes, None]:
+        own = UsageScopeFilter(self._manager.get)
+        while True:
+            async with self._sample_lock:
+                if time.monotonic() >= self._next_sample_at:
+                    await self._refresh_samples()
+                before, present = self._previous, self._current
+            yield encode_usage_line(before, await own.filter_samples(present))
+            await asyncio.sleep(self._next_sample_at - time.monotonic())
+
+    async def _refresh_samples(self) -> None:
+        """Sample all nodes on behalf of all subscribers. A previous sample that is long overdue is discarded."""
+        before = self._current if time.monotonic() < self._next_sample_at + SAMPLE_INTERVAL else {}
+        found = await self._sample_all_nodes()
+        self._previous, self._current = before, found
+        self._next_sample_at = time.monotonic() + (SAMPLE_INTERVAL if before else _INITIAL_SAMPLE_INTERVAL)
+
+    async def _sample_all_nodes(self) -> NodeSamples:
+        places = msgspec.json.decode(await self._manager.call("GET", LOCATE_PATH), type=list[NodeLocation])
+        found = {}
+        for place, told in await self._pool.get_all(places, NODE_USAGE_PATH, SAMPLE_INTERVAL / 2):
+            with suppress(msgspec.ValidationError):  # the node did not respond, or runs another release
+                found[place.node_id] = msgspec.convert(told, UsageSample)
+        return found
+
+
+class UsageScopeFilter:
+    """Limits one stream to the caller's own stacks if the caller has the deploy role.
+
+    The manager is queried again only when new tasks or services appear.
+    """
+
+    def __init__(self, ask: Callable[..., Awaitable[Any]]) -> None:
+        self._query_manager = ask
+        self._checked_keys: dict[str, set[str]] = {}
+        self._visible_keys: dict[str, set[str]] = {}
+
+    async def filter_samples(self, samples: NodeSamples) -> NodeSamples:
+        if caller.current().role != DEPLOY:
+            return samples
+        tasks = await self._get_visible("/tasks", {id for one in samples.values() for id in one.tasks})
+        services = await self._get_visible("/services", {name for one in samples.values() for name in one.web})
+        return {
+            id: replace(one, tasks=_select_keys(one.tasks, tasks), web=_select_keys(one.web, services))
+            for id, one in samples.items()
+        }
+
+    async def _get_visible(self, path: str, there: set[str]) -> set[str]:
+        """Return the IDs and names at `path` that the caller can see, querying the manager if `there` has new entries."""
+        if not there <= self._checked_keys.get(path, set()):
+            found = await self._query_manager(path, [])
+            self._visible_keys[path] = {name for one in found for name in (one["ID"], one.get("Spec", {}).get("Name"))}
+            self._checked_keys[path] = there
+        return self._visible_keys.get(path, set())
+
+
+def _select_keys(counted: Mapping[str, T], own: Collection[str]) -> dict[str, T]:
+    return {name: one for name, one in counted.items() if name in own}
+
+
+def encode_usage_line(before: NodeSamples, now: NodeSamples) -> bytes:
+    """Encode one JSON line of usage for the nodes and tasks present in both samples.
+
+    Values are CPUs in use, bytes of memory, and network and disk bytes per second. `disks` has used and free bytes, and `web` has
+    HTTP response rates by service.
+    """
+    nodes, tasks = {}, {}
+    web: defaultdict[str, list[HttpStats]] = defaultdict(list)
+    disks = {id: present.disk for id, present in now.items() if present.disk}
+    for id, present in now.items():
+        if (last := before.get(id)) is None or (seconds := present.at - last.at) <= 0:
+            continue
+        nodes[id] = _usage_rates(last.node, present.node, seconds)[:2]
+        for task, counted in present.tasks.items():
+            if task in last.tasks:
+                tasks[task] = _usage_rates(last.tasks[task], counted, seconds)
+        for service, answers in present.web.items():
+            if service in last.web:
+                web[service].append(http_rates(last.web[service], answers, seconds))
+    told = {"at": int(time.time()), "tasks": tasks, "nodes": nodes, "disks": disks}
+    return (
+        msgspec.json.encode({**told, "web": {service: merge_http_stats(found) for service, found in web.items()}})
+        + b"\n"
+    )
+
+
+def _usage_rates(before: UsageCounters, now: UsageCounters, seconds: float) -> tuple[float, int, int, int]:
+    """Return (CPUs, memory bytes, network bytes/s, disk bytes/s). Rates are clamped at 0, because a restart resets the counters."""
+    return (
+        round(max(now.cpu - before.cpu, 0) / seconds / 1e9, 3),
+        now.memory,
+        int(max(now.network - before.network, 0) / seconds),
+        int(max(now.disk - before.disk, 0) / seconds),
+    )

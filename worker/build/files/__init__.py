@@ -1,4 +1,0 @@
-"""File operations of a build: hashing, copying, unpacking and mirroring.
-
-This code blocks, so it runs in helper processes. worker/build/files/helper.py is their entry point.
-"""

@@ -1,0 +1,61 @@
+"""Identifies build contexts sent as archives by their digest, so that the files of a known archive are not hashed again.
+
+A small archive is not unpacked unless a step needs its files. Unpacking, hashing and removing them would take a third of a fully
+cached build.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+
+from common.protocol.context_transfer import encode_record
+from worker.builder.base import BuildContext
+from worker.builder.contexts import prepend_bytes, receive_context
+from worker.builder.file_workers import HelperPool
+
+_MAX_BUFFERED_SIZE = 1 << 20  # bytes
+_MAX_CACHED, _MAX_CACHED_LENGTH = 200, 16 << 10  # cache entries; characters per Dockerfile
+
+
+class ArchiveContexts:
+    def __init__(self) -> None:
+        self._dockerfiles: dict[str, str] = {}  # by archive digest, in LRU order
+
+    async def receive(
+        self, body: AsyncIterator[bytes], folder: Path, name: str, helpers: HelperPool, room: int
+    ) -> tuple[str, BuildContext]:
+        """Return the text of the Dockerfile `name` and a context in the empty `folder`. Raises InvalidArgument."""
+        start, digest = bytearray(), hashlib.sha256(encode_record(name.encode(errors="surrogatepass")))
+        body = _tee_chunks(body, digest.update)
+        async for chunk in body:
+            start += chunk
+            if len(start) > _MAX_BUFFERED_SIZE:
+                text = await receive_context(prepend_bytes(bytes(start), body), folder, name, helpers, room)
+                return text, BuildContext(folder=folder, identity=digest.hexdigest())
+        identity = digest.hexdigest()
+        turn, unpacked = asyncio.Lock(), ""
+
+        async def fill() -> None:
+            nonlocal unpacked
+            async with turn:
+                unpacked = unpacked or await receive_context(
+                    prepend_bytes(bytes(start), body), folder, name, helpers, room
+                )
+
+        if not (text := self._dockerfiles.pop(identity, "")):
+            await fill()
+            text = unpacked
+        if len(text) <= _MAX_CACHED_LENGTH:
+            self._dockerfiles[identity] = text
+        if len(self._dockerfiles) > _MAX_CACHED:
+            del self._dockerfiles[next(iter(self._dockerfiles))]
+        return text, BuildContext(folder=folder, identity=identity, fill=fill)
+
+
+async def _tee_chunks(chunks: AsyncIterator[bytes], hear: Callable[[bytes], None]) -> AsyncIterator[bytes]:
+    async for chunk in chunks:
+        hear(chunk)
+        yield chunk

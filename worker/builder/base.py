@@ -1,0 +1,249 @@
+"""Defines the builder's interface: build requests, callbacks to the client, and progress events.
+
+Both frontends (the classic POST /build and BuildKit) use it. Nothing here depends on HTTP.
+"""
+
+from __future__ import annotations
+
+from asyncio import StreamReader, StreamWriter
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractAsyncContextManager
+from datetime import datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Protocol
+
+import msgspec
+
+from common.errors import ShoalError
+from common.model.container import Resources
+from worker.images.distribution.credentials import ANONYMOUS, Credentials
+
+if TYPE_CHECKING:
+    from worker.builder.file_workers import HelperPool
+    from worker.builder.intermediate import IntermediateContainers
+
+
+class BuildFailed(ShoalError):
+    """A Dockerfile command failed. `exit_code` follows shell conventions."""
+
+    code, status = "build_failed", 500
+
+    def __init__(self, message: str, exit_code: int) -> None:
+        super().__init__(message)
+        self.exit_code = exit_code
+
+
+class BuildContext(msgspec.Struct, frozen=True, kw_only=True):
+    """A directory that COPY, ADD and `--mount=type=bind` can read. Symbolic links in it cannot escape it.
+
+    Its creator owns it and must not change it during a build; get one from `Builder.workspace()`.
+
+    * `ignore`: .dockerignore lines to apply here, or None if the client has already applied them.
+    * `identity`: equal in two builds only if the files are equal; empty if unknown.
+    * `fill`: must be awaited before reading the directory, which may be empty until then.
+    * `whole`: fetches the full context, if this one has only the paths that the Dockerfile reads (worker/builder/context_paths.py).
+    """
+
+    folder: Path
+    ignore: tuple[str, ...] | None = None
+    identity: str = ""
+    fill: Callable[[], Awaitable[None]] | None = None
+    whole: Callable[[], Awaitable[BuildContext]] | None = None
+
+
+class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """The parameters of one build. `dockerfile` is the text, and `dockerfile_name` is used in messages.
+
+    * `args`: a value of None selects the Dockerfile's default.
+    * `contexts`: named contexts (`--build-context`), each a directory or an image reference.
+    * `no_cache_filter`: names of stages that bypass the cache.
+    * `network`: default, none, host or a network name.
+    * `resources`, `shm_size` (bytes): limits for each RUN.
+    * `squash`: merge everything added to the base image into one layer.
+    * `cache_from`: images whose layers may be reused. With `cache_from_only`, all other steps are rebuilt.
+    * `every_stage`: build all stages up to the target and make images of them, like Docker's classic builder.
+    """
+
+    dockerfile: str
+    dockerfile_name: str = "Dockerfile"
+    target: str = ""
+    args: dict[str, str | None] = {}
+    labels: dict[str, str] = {}
+    tags: tuple[str, ...] = ()
+    platform: str = ""
+    no_cache: bool = False
+    no_cache_filter: tuple[str, ...] = ()
+    pull: bool = False
+    network: str = "default"
+    cache_from: tuple[str, ...] = ()
+    cache_from_only: bool = False
+    extra_hosts: tuple[str, ...] = ()  # "name:address"
+    resources: Resources = Resources()
+    shm_size: int = 0
+    squash: bool = False
+    every_stage: bool = False
+    contexts: Mapping[str, BuildContext | str] = {}
+
+
+class BuildClient(Protocol):
+    """Provides what only the client of a build has: secrets, registry credentials and SSH agents."""
+
+    async def get_secret(self, id: str) -> bytes | None:
+        """Return the secret, or None if the client does not have it. It is never stored in a layer, the cache or a log."""
+
+    async def get_credentials(self, registry: str) -> Credentials:
+        """Return the credentials for pulling from a registry domain, or anonymous ones."""
+
+    async def has_ssh_agent(self, id: str) -> bool:
+        """Return whether the client offers an SSH agent or keys under this id."""
+
+    async def forward_ssh_agent(self, id: str, reader: StreamReader, writer: StreamWriter) -> None:
+        """Relay bytes between a connection and the client's SSH agent until either side closes."""
+
+
+class StaticBuildClient:
+    """A client whose secrets and credentials were all supplied up front."""
+
+    def __init__(self, secrets: Mapping[str, bytes] | None = None, accounts: Mapping[str, Credentials] | None = None):
+        self._secrets = secrets or {}
+        self._credentials = accounts or {}
+
+    async def get_secret(self, id: str) -> bytes | None:
+        return self._secrets.get(id)
+
+    async def get_credentials(self, registry: str) -> Credentials:
+        return self._credentials.get(registry, ANONYMOUS)
+
+    async def has_ssh_agent(self, id: str) -> bool:
+        return False
+
+    async def forward_ssh_agent(self, id: str, reader: StreamReader, writer: StreamWriter) -> None:
+        raise NotImplementedError("who has no agent is not asked for one")
+
+
+class BuildStep(msgspec.Struct, frozen=True, kw_only=True):
+    """One instruction of a planned stage, or other named work such as "exporting to image" (`number` 0).
+
+    `id` is a digest that is unique within the build and stable across builds. `inputs` are the ids of the steps it waits for.
+    `number` counts from 1 across all planned stages, and `stage_number` within the step's own stage. `stage` is the stage's name,
+    such as "stage-0" if it has none, and is empty in a single-stage build. `text` is the instruction as written, on one line.
+    """
+
+    id: str
+    text: str
+    inputs: tuple[str, ...] = ()
+    number: int = 0
+    total: int = 0
+    stage: str = ""
+    stage_number: int = 0
+    stage_total: int = 0
+    runs: bool = False  # whether it runs a container (RUN)
+    line: int = 0  # 1-based Dockerfile line, or 0 if none
+
+
+class Planned(msgspec.Struct, frozen=True, tag=True):
+    """The first event of a build, which lists all planned steps in Dockerfile order."""
+
+    steps: tuple[BuildStep, ...]
+
+
+class Started(msgspec.Struct, frozen=True, tag=True):
+    step: BuildStep
+    at: datetime
+
+
+class Cached(msgspec.Struct, frozen=True, tag=True):
+    """The step's result was found in the cache. A Done event follows."""
+
+    step: BuildStep
+
+
+class Log(msgspec.Struct, frozen=True, tag=True):
+    """A chunk of a step's output, not split on lines. `stream` is 1 for stdout and 2 for stderr."""
+
+    step: BuildStep
+    stream: int
+    data: bytes
+
+
+class Transfer(msgspec.Struct, frozen=True, tag=True):
+    """Reports the progress of a layer pull or a download, in bytes. `total` is 0 if unknown."""
+
+    step: BuildStep
+    name: str
+    status: str
+    current: int = 0
+    total: int = 0
+    message: dict[str, object] = {}  # the original Docker progress message, if any
+
+
+class Done(msgspec.Struct, frozen=True, tag=True):
+    """The step finished. `result` is a 12-digit hex id of its output, for display."""
+
+    step: BuildStep
+    at: datetime
+    result: str = ""
+
+
+class Kept(msgspec.Struct, frozen=True, tag=True):
+    """The non-target stage ending with this step was saved as image `id`, which is empty if an unneeded stage failed."""
+
+    step: BuildStep
+    id: str
+
+
+class Failed(msgspec.Struct, frozen=True, tag=True):
+    """The step failed; `Builder.build` raises the same error. `code` is the command's exit code, or 0 for other errors."""
+
+    step: BuildStep
+    at: datetime
+    message: str
+    code: int = 0
+
+
+class Warned(msgspec.Struct, frozen=True, tag=True):
+    """A warning about the Dockerfile. `line` is 1-based, or 0 if no line applies."""
+
+    message: str
+    line: int = 0
+
+
+BuildEvent = Planned | Started | Cached | Log | Transfer | Done | Kept | Failed | Warned
+
+
+class ProgressCallback(Protocol):
+    """Receives build events. Events of concurrent steps are interleaved, but each step's events arrive in order.
+
+    It must not block. The receiver is responsible for a bounded queue if its reader is slow.
+    """
+
+    def __call__(self, event: BuildEvent) -> None: ...
+
+
+class Builder(Protocol):
+    def mount_image(self, image: str) -> AbstractAsyncContextManager[Path]:
+        """Mount an image's root file system for reading during the block. Raises NotFound."""
+
+    def workspace(self) -> AbstractAsyncContextManager[Path]:
+        """Provide an empty, private directory for a context. It is removed when the block exits, or after a crash."""
+
+    def persistent_workspace(self, name: str) -> AbstractAsyncContextManager[Path]:
+        """Provide exclusive use of a directory that keeps its contents across builds under this name."""
+
+    def helper_pool(self) -> HelperPool:
+        """Return a pool of helper processes, to be entered. It reuses the warm process of a recent build."""
+
+    async def build(
+        self,
+        request: BuildRequest,
+        context: BuildContext | None,
+        progress: ProgressCallback,
+        client: BuildClient | None = None,
+        helpers: HelperPool | None = None,
+        leftovers: IntermediateContainers | None = None,
+    ) -> str:
+        """Build and tag an image and return its id. A canceled build leaves only cache entries behind.
+
+        `helpers` is a pool that the caller already uses. `leftovers` keeps the containers of RUN commands. Raises ShoalError:
+        InvalidArgument with the Dockerfile line, NotFound for a base image or file, BuildFailed for a failed command.
+        """

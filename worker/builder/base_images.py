@@ -1,0 +1,90 @@
+"""Finds or pulls the images that a build starts from or copies from, and pins them until the build ends."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import aclosing
+from typing import TYPE_CHECKING
+
+from common.errors import InvalidArgument, NotFound, ShoalError
+from common.text.image_reference import parse_reference
+from worker.builder.base import BuildClient, BuildRequest
+from worker.builder.reporter import StepReporter
+from worker.host.locks import KeyedLocks
+from worker.images.catalog import StoredImage
+from worker.images.distribution import platforms
+from worker.images.distribution.platforms import Platform
+from worker.images.pins import PinSet
+from worker.images.store import LocalImages
+
+if TYPE_CHECKING:
+    from worker.images.distribution.distribution import Distribution
+
+
+class BaseImages:
+    """Resolves images for one build. Stages that need the same image share one pull."""
+
+    def __init__(
+        self,
+        images: LocalImages,
+        distribution: Callable[[], Distribution],
+        request: BuildRequest,
+        client: BuildClient,
+        hold: PinSet,
+    ) -> None:
+        self._images = images
+        self._distribution = distribution
+        self._request = request
+        self._client = client
+        self._layer_pins = hold
+        self._locks = KeyedLocks()
+        self._pulled: set[tuple[str, str]] = set()
+
+    async def resolve(self, name: str, platform: str, running: StepReporter) -> StoredImage:
+        """Return the image, pulling it if it is missing, has the wrong platform, or --pull is set. Raises NotFound and pull errors."""
+        wanted = platforms.parse_platform(platform) if platform else None
+        async with self._locks[name]:
+            found = self._find_local(name, wanted)
+            if found is None or (
+                self._request.pull and (name, platform) not in self._pulled and not _is_image_id(name)
+            ):
+                await self._pull(name, platform, running)
+                self._pulled.add((name, platform))
+                found = self._find_local(name, wanted)
+            if found is None:
+                raise NotFound(f"{name}: there is no image for {platform or 'this machine'}", ("image", name))
+            self._layer_pins.add(*found.chains)
+            return found
+
+    def _find_local(self, name: str, wanted: Platform | None) -> StoredImage | None:
+        try:
+            found = self._images.find(name)
+        except NotFound:
+            return None
+        config = found.config
+        offer = Platform(os=config.os, architecture=config.architecture, variant=config.variant)
+        fits = wanted is None or not config.architecture or platforms.rank_platform(wanted, offer) is not None
+        return found if fits else None
+
+    async def _pull(self, name: str, platform: str, running: StepReporter) -> None:
+        try:
+            reference = parse_reference(name).with_default_tag()
+        except InvalidArgument as error:
+            raise InvalidArgument(f"failed to parse stage name {name!r}: {error.message}") from None
+        credentials = await self._client.get_credentials(reference.domain)
+        async with aclosing(self._distribution().pull(reference, credentials, platform=platform)) as messages:
+            async for message in messages:
+                running.report_transfer(message)
+
+    async def try_resolve(self, name: str, running: StepReporter) -> StoredImage | None:
+        """Return a --cache-from image, or None if it cannot be obtained within a minute."""
+        try:
+            async with asyncio.timeout(60):
+                return await self.resolve(name, "", running)
+        except (ShoalError, TimeoutError):
+            return None
+
+
+def _is_image_id(name: str) -> bool:
+    return name.startswith("sha256:")

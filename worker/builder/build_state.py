@@ -1,0 +1,122 @@
+"""Defines the state that the parts of a build share: node-wide components and per-build data."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any
+
+from common.settings import Settings
+from worker.builder.base import BuildClient, BuildContext, BuildRequest
+from worker.builder.base_images import BaseImages
+from worker.builder.cachemounts import CacheMounts
+from worker.builder.container import CommandRunner
+from worker.builder.file_workers import HelperPool, WarmHelper
+from worker.builder.layout import BuildLayout
+from worker.builder.overlays import StepOverlays
+from worker.builder.plan import BuildPlan
+from worker.builder.reporter import BuildReporter
+from worker.builder.sandboxes import SandboxPool
+from worker.builder.snapshot import LayerStack, Snapshot
+from worker.builder.snapshot_store import SnapshotStore
+from worker.host.locks import KeyedLocks
+from worker.images.config import ImageConfig
+from worker.images.pins import PinSet
+from worker.images.store import LocalImages
+from worker.network.base import Networks
+
+if TYPE_CHECKING:
+    from worker.builder.intermediate import IntermediateContainers
+    from worker.images.distribution.distribution import Distribution
+
+_MAX_DIGESTS = 10_000
+
+
+class DigestCache(dict[str, dict[str, Any]]):
+    """Memoizes the digests of sources in stages, images and contexts. It is cleared when it reaches its size limit."""
+
+    def __setitem__(self, key: str, value: dict[str, Any]) -> None:
+        if len(self) >= _MAX_DIGESTS:
+            self.clear()
+        super().__setitem__(key, value)
+
+
+@dataclass(frozen=True)
+class BuilderComponents:
+    """Holds the node-wide components that all builds share. `bench` mounts overlays, and `spare` is the warm helper."""
+
+    settings: Settings
+    images: LocalImages
+    networks: Networks
+    distribution: Callable[[], Distribution]
+    layout: BuildLayout
+    snapshots: SnapshotStore
+    caches: CacheMounts
+    bench: StepOverlays
+    containers: CommandRunner
+    spare: WarmHelper = field(default_factory=WarmHelper)
+    digests: DigestCache = field(default_factory=DigestCache)
+    # by cache key, so concurrent builds run an identical step once
+    steps: KeyedLocks = field(default_factory=KeyedLocks)
+
+
+@dataclass(frozen=True)
+class StageResult:
+    """The result of a stage. `image` holds its config and the base's history, and `history` the entries that the stage added.
+
+    `args` are the ARGs that derived stages inherit. `identity` identifies the files: the base's chain id or the last snapshot's
+    id. `unchanged` is the base image's id if the stage added nothing.
+    """
+
+    image: ImageConfig
+    stack: LayerStack
+    identity: str
+    args: Mapping[str, str] = field(default_factory=dict)
+    history: tuple[tuple[str, Snapshot | None], ...] = ()
+    unchanged: str = ""
+
+
+@dataclass(frozen=True)
+class Build:
+    """The state of one running build."""
+
+    tools: BuilderComponents
+    request: BuildRequest
+    context: BuildContext | None
+    client: BuildClient
+    plan: BuildPlan
+    platform: str
+    args: Mapping[str, str | None]
+    reporter: BuildReporter
+    helpers: HelperPool
+    sandboxes: SandboxPool
+    bases: BaseImages
+    hold: PinSet
+    leftovers: IntermediateContainers | None = None
+    held: list[str] = field(default_factory=list)  # ids of pinned snapshots
+    stages: dict[int, asyncio.Task[StageResult]] = field(default_factory=dict)
+
+    async def wait_for_stage(self, number: int) -> StageResult:
+        """Wait for a stage's result. If a required stage fails, block until canceled; an unneeded stage's error is raised."""
+        task = self.stages[number]
+        await asyncio.wait([task])
+        if number in self.plan.spare:
+            return task.result()
+        if task.cancelled() or task.exception():
+            await asyncio.get_running_loop().create_future()
+        return task.result()
+
+    def pin_snapshot(self, snapshot: Snapshot) -> Snapshot:
+        """Pin a snapshot until the build ends."""
+        self.tools.snapshots.pin([snapshot.id])
+        self.held.append(snapshot.id)
+        return snapshot
+
+
+def cache_key(kind: str, below: str, *parts: object) -> str:
+    """Return the cache key of a step from its parent state `below` and its inputs. `parts` must be JSON-serializable."""
+    text = json.dumps([kind, below, *parts], sort_keys=True)
+    return hashlib.sha256(text.encode("utf-8", "surrogateescape")).hexdigest()

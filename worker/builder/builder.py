@@ -1,0 +1,269 @@
+"""Implements the `Builder` interface of worker/builder/base.py on the local node."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager
+from datetime import datetime
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from common.errors import InvalidArgument
+from common.settings import Settings
+from common.text.image_reference import Reference, parse_reference
+from worker.builder.assemble import assemble_image, squash_stage
+from worker.builder.base import BuildClient, BuildContext, BuildRequest, ProgressCallback, StaticBuildClient
+from worker.builder.base_images import BaseImages
+from worker.builder.build_state import Build, BuilderComponents, StageResult, cache_key
+from worker.builder.builtin_args import EPOCH_ARG, PROXY_ARGS, parse_source_date_epoch, platform_args
+from worker.builder.cachemounts import LOCAL_SOURCE_KIND, CacheMounts
+from worker.builder.container import CommandRunner, build_host_config
+from worker.builder.dockerfile import instructions as ins
+from worker.builder.dockerfile.parse import parse_dockerfile
+from worker.builder.file_workers import HelperPool
+from worker.builder.layout import BuildLayout
+from worker.builder.overlays import StepOverlays
+from worker.builder.plan import BuildPlan, Stage, make_plan
+from worker.builder.pruning import BuildCache
+from worker.builder.reporter import BuildReporter
+from worker.builder.sandboxes import SandboxPool
+from worker.builder.snapshot import LayerStack, Snapshot
+from worker.builder.snapshot_store import SnapshotStore
+from worker.builder.stage import run_stages
+from worker.engine.spec.resources import complete_resources
+from worker.host.events import EventBus
+from worker.images.catalog import StoredImage
+from worker.images.distribution import platforms
+from worker.images.store import LocalImages
+from worker.network.base import Networks
+from worker.runtime.conmon import ConmonRuntime
+
+if TYPE_CHECKING:
+    from worker.builder.intermediate import IntermediateContainers
+    from worker.images.distribution.distribution import Distribution
+
+_SHUTDOWN_TIMEOUT = 10.0  # seconds to wait for canceled builds at shutdown
+
+
+class LocalBuilder:
+    """The node's builder. Call `load()` before the image store starts, and `start_up()` after the store and the runtime."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        events: EventBus,
+        runtime: ConmonRuntime,
+        images: LocalImages,
+        networks: Networks,
+        distribution: Callable[[], Distribution],
+    ) -> None:
+        layout = BuildLayout(images.components.layout)
+        snapshots = SnapshotStore(layout, images.components.layers)
+        self._events = events
+        self._images = images
+        self._tools = BuilderComponents(
+            settings=settings,
+            images=images,
+            networks=networks,
+            distribution=distribution,
+            layout=layout,
+            snapshots=snapshots,
+            caches=CacheMounts(layout),
+            bench=StepOverlays(layout, snapshots, images.components.roots.erofs_mounts),
+            containers=CommandRunner(settings, runtime),
+        )
+        self.cache = BuildCache(self._tools)
+        self._active_builds: set[asyncio.Task[object]] = set()  # tasks that hold a workspace
+        images.components.garbage.layer_root_providers.append(snapshots.referenced_chains)
+
+    def load(self) -> None:
+        """Load the build cache, so that image garbage collection keeps the layers it refers to."""
+        self._tools.layout.create_dirs()
+        self._tools.snapshots.load()
+
+    async def start_up(self) -> None:
+        """Clean up after builds that were running when the daemon died."""
+        await self._tools.containers.start_up()
+        self._tools.snapshots.start_up()
+        self._tools.caches.start_up()
+        await self._tools.bench.start_up()
+
+    async def run(self) -> None:
+        """Run cache maintenance until canceled."""
+        await self.cache.run()
+
+    async def close(self) -> None:
+        """Cancel running builds and release their resources."""
+        for task in self._active_builds:
+            if not task.cancelling():
+                task.cancel()
+        if self._active_builds:
+            await asyncio.wait(self._active_builds, timeout=_SHUTDOWN_TIMEOUT)
+        await self._tools.spare.aclose()
+        self._tools.bench.close()
+
+    def helper_pool(self) -> HelperPool:
+        return HelperPool(self._tools.spare)
+
+    @asynccontextmanager
+    async def workspace(self) -> AsyncIterator[Path]:
+        task = asyncio.current_task()
+        assert task is not None
+        self._active_builds.add(task)
+        try:
+            async with self._tools.bench.temp_dir() as folder:
+                yield folder
+        finally:
+            self._active_builds.discard(task)
+
+    @asynccontextmanager
+    async def persistent_workspace(self, name: str) -> AsyncIterator[Path]:
+        """Provide a directory that persists for the current boot only: it is never synced, so a power loss could corrupt it."""
+        id = f"{name} (boot {self._tools.snapshots.boot_id[:8]})"
+        try:
+            async with self._tools.caches.acquire(id, "private", (0, 0), 0o700, LOCAL_SOURCE_KIND) as (folder, _):
+                yield folder
+        finally:
+            self.cache.schedule_maintenance()  # it can be measured only now that it is released
+
+    @asynccontextmanager
+    async def mount_image(self, image: str) -> AsyncIterator[Path]:
+        """Mount an image's root file system. Writes to it are discarded when the block exits."""
+        stack = LayerStack(tuple(self._images.find(image).chains))
+        async with self._tools.bench.open(stack) as bench:
+            yield bench.root
+
+    async def build(
+        self,
+        request: BuildRequest,
+        context: BuildContext | None,
+        progress: ProgressCallback,
+        client: BuildClient | None = None,
+        helpers: HelperPool | None = None,
+        leftovers: IntermediateContainers | None = None,
+    ) -> str:
+        request, names = _normalize_request(request), [_parse_tag(text) for text in request.tags]
+        latest = parse_source_date_epoch(request.args)
+        args, plan = _plan_build(request)
+        reporter = BuildReporter(plan, progress)
+        if plan.unused_args:
+            reporter.warn(f"One or more build-args [{' '.join(plan.unused_args)}] were not consumed")
+        client = client or StaticBuildClient()
+        async with AsyncExitStack() as stack:
+            if helpers is None:
+                helpers = await stack.enter_async_context(self.helper_pool())
+            hold = stack.enter_context(self._images.components.pins.pin_scope())
+            users = self._tools.containers.users
+            networks = SandboxPool(
+                self._tools.networks, request.extra_hosts, str(users.namespace_path) if users.ids else ""
+            )
+            build = Build(
+                tools=self._tools, request=request, context=context, client=client, plan=plan, args=args,
+                platform=request.platform, reporter=reporter, hold=hold,
+                helpers=helpers,
+                sandboxes=await stack.enter_async_context(networks),
+                bases=BaseImages(self._images, self._tools.distribution, request, client, hold),
+                leftovers=leftovers,
+            )  # fmt: skip
+            stack.callback(self._tools.snapshots.unpin, build.held)
+            await _apply_dockerignore(build)
+            try:
+                await run_stages(build, lambda stage: self._save_stage_image(build, stage, latest))
+                stored = await self._export(build, build.stages[plan.target.number].result(), names, latest)
+            finally:
+                self.cache.schedule_maintenance()
+        return stored.id
+
+    async def _save_stage_image(self, build: Build, stage: Stage, latest: datetime | None) -> None:
+        """Create an image from a non-target stage."""
+        stored = await self._create_image(build, await build.wait_for_stage(stage.number), latest)
+        build.reporter.report_stage_image(stage, stored.id)
+
+    async def _create_image(self, build: Build, result: StageResult, latest: datetime | None) -> StoredImage:
+        if result.unchanged and latest is None:
+            return self._images.find(result.unchanged)
+        stored = await assemble_image(build, result, self._creation_record(build, result).created_at, latest)
+        self._images.publish_event("create", stored.id, stored.id)
+        return stored
+
+    async def _export(
+        self, build: Build, result: StageResult, names: list[Reference], latest: datetime | None
+    ) -> StoredImage:
+        step = build.reporter.unplanned_step("exporting to image", after=build.reporter.last_step(build.plan.target))
+        async with build.reporter.track_step(step) as running:
+            if build.request.squash and not (result.unchanged and latest is None):
+                result = await squash_stage(build, result)
+            stored = await self._create_image(build, result, latest)
+            for name in names:
+                self._images.tag(stored, name)
+            running.result = stored.id.removeprefix("sha256:")[:12]
+        return stored
+
+    def _creation_record(self, build: Build, result: StageResult) -> Snapshot:
+        """Return the cache record that dates this image, so that an identical build keeps the creation time and the image id."""
+        lines = [text for text, _ in result.history]
+        key = cache_key("image", result.identity, msgspec.to_builtins(result.image), lines)
+        found = None if build.request.no_cache else self._tools.snapshots.find(key)
+        return build.pin_snapshot(found or self._tools.snapshots.commit(None, key, result.stack, "image"))
+
+
+def _normalize_request(request: BuildRequest) -> BuildRequest:
+    """Validate the resource limits and sort labels and hosts. Raises InvalidArgument, Unsupported.
+
+    Go clients send them in random order, but equal requests must produce the same image.
+    """
+    resources, _ = complete_resources(build_host_config(request.resources, request.shm_size))
+    if request.platform:
+        platforms.parse_platform(request.platform)
+    # The sort is stable, so the addresses of one name keep their order.
+    hosts = sorted(request.extra_hosts, key=lambda host: host.partition(":")[0])
+    return msgspec.structs.replace(
+        request, resources=resources, labels=dict(sorted(request.labels.items())), extra_hosts=tuple(hosts)
+    )
+
+
+def _parse_tag(text: str) -> Reference:
+    reference = parse_reference(text)
+    if reference.digest:
+        raise InvalidArgument(f"invalid tag {text!r}: refusing to create a tag with a digest reference")
+    return reference.with_default_tag()
+
+
+def _plan_build(request: BuildRequest) -> tuple[Mapping[str, str | None], BuildPlan]:
+    own = platforms.host_platform()
+    automatic = platform_args(
+        own, platforms.parse_platform(request.platform) if request.platform else own, request.target
+    )
+    plan = make_plan(
+        parse_dockerfile(request.dockerfile),
+        request.target,
+        request.args,
+        automatic,
+        tuple(request.contexts),
+        every_stage=request.every_stage,
+    )
+    unused = tuple(name for name in plan.unused_args if name not in (EPOCH_ARG, *PROXY_ARGS, *automatic))
+    if request.labels:
+        plan = _with_labels(plan, request.labels)
+    return request.args, msgspec.structs.replace(plan, unused_args=unused)
+
+
+def _with_labels(plan: BuildPlan, labels: Mapping[str, str]) -> BuildPlan:
+    """Append the request's labels as a final LABEL instruction, as Docker does."""
+    pairs = tuple(labels.items())
+    text = " ".join(f"{name}={value}" for name, value in pairs)
+    label = ins.Label(text=f"LABEL {text}", line=0, pairs=pairs, literal=True)
+    target = msgspec.structs.replace(plan.target, instructions=(*plan.target.instructions, label))
+    stages: tuple[Stage, ...] = tuple(target if one.number == target.number else one for one in plan.stages)
+    return msgspec.structs.replace(plan, stages=stages, target=target)
+
+
+async def _apply_dockerignore(build: Build) -> None:
+    """Remove ignored files from contexts whose client has not applied its .dockerignore."""
+    contexts = [build.context, *(one for one in build.request.contexts.values() if isinstance(one, BuildContext))]
+    for context in contexts:
+        if context is not None and context.ignore:
+            await build.helpers.run("leave_out", root=str(context.folder), patterns=list(context.ignore))

@@ -1,0 +1,196 @@
+"""Implements BuildKit's LLBBridge service, which a client-side frontend (buildx) calls during its build."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import Iterable, Mapping
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from common.errors import NotFound, ShoalError, Unsupported
+from worker.builder.base import Builder
+from worker.builder.buildkit.attributes import FRONTENDS, parse_frontend_attrs
+from worker.builder.buildkit.errors import DockerfileStatusError, parse_error_line
+from worker.builder.buildkit.file_access import read_file, stat_file
+from worker.builder.buildkit.grpc import GrpcMethod, GrpcStatusError
+from worker.builder.buildkit.jobs import BuildJob, BuildJobs
+from worker.builder.buildkit.llb import (
+    IMAGE_SCHEME,
+    LLB_UNSUPPORTED,
+    image_definition,
+    parse_definition,
+    resolve_inputs,
+)
+from worker.builder.buildkit.messages import (
+    BridgeSolveRequest,
+    BridgeSolveResponse,
+    Capability,
+    Definition,
+    Empty,
+    FileRange,
+    Pong,
+    ReadFileRequest,
+    ReadFileResponse,
+    Ref,
+    Result,
+    ReturnRequest,
+    StatFileRequest,
+    StatFileResponse,
+    Typed,
+    Worker,
+)
+from worker.builder.buildkit.progress import StatusBuffer
+from worker.builder.buildkit.protobuf import encode
+from worker.builder.buildkit.session import BuildSessions
+from worker.builder.buildkit.sources import SourceFetcher
+
+_SERVICE_PATH = "/moby.buildkit.v1.frontend.LLBBridge/"
+_BUILD_ID_HEADER = "buildkit-controlapi-buildid"  # identifies the build
+# Capabilities that clients check before building. They refuse to start without "return" and "returnmap".
+_FRONTEND_CAPS = (
+    "solve.base",
+    "solve.inlinereturn",
+    "readfile",
+    "statfile",
+    "return",
+    "returnmap",
+    "proto.refarray",
+    "reference.output",
+    "importcaches",
+    "frontend.caps",
+    "gateway.solve.metadata",
+    "gateway.solve.evaluate",
+    "gateway.evaluate",
+    "gateway.evaluate.typederror",
+)
+_LLB_CAPS = (
+    *("source.local", "source.image", "exec.meta.base", "file.base", "meta.description", "constraints", "platform"),
+    *("source.http", "source.git", "source.git.fullurl", "source.git.subdir", "source.git.httpauth"),
+    *("source.git.knownsshhosts", "source.git.mountsshsock", "source.git.keepgitdir", "source.git.checksum"),
+    *("source.git.skipsubmodules", "source.git.mtime"),
+)
+Headers = Mapping[str, str]
+
+
+class LLBBridgeService:
+    def __init__(self, builder: Builder, jobs: BuildJobs, sessions: BuildSessions, worker: Worker) -> None:
+        self._builder = builder
+        self._jobs = jobs
+        self._sessions = sessions
+        self._pong = encode(_ping_response(worker))  # encoded once: it is large, and each build requests it three times
+
+    def methods(self) -> dict[str, GrpcMethod]:
+        return {
+            f"{_SERVICE_PATH}Ping": GrpcMethod(Empty, self._ping),
+            f"{_SERVICE_PATH}Solve": GrpcMethod(BridgeSolveRequest, self._solve),
+            f"{_SERVICE_PATH}StatFile": GrpcMethod(StatFileRequest, self._stat_file),
+            f"{_SERVICE_PATH}ReadFile": GrpcMethod(ReadFileRequest, self._read_file),
+            f"{_SERVICE_PATH}Evaluate": GrpcMethod(Empty, self._evaluate),
+            f"{_SERVICE_PATH}Return": GrpcMethod(ReturnRequest, self._return),
+        }
+
+    async def _ping(self, _: Headers, __: Empty) -> bytes:
+        return self._pong
+
+    async def _evaluate(self, _: Headers, __: Empty) -> Empty:
+        """Do nothing, since Solve has already built the result."""
+        return Empty()
+
+    async def _solve(self, headers: Headers, request: BridgeSolveRequest) -> BridgeSolveResponse:
+        job = await self._get_job(headers)
+        if request.definition:
+            return BridgeSolveResponse(result=Result(ref=Ref(id=await self._fetch(job, request.definition))))
+        attrs = resolve_inputs(request.frontend_opt, request.frontend_inputs)
+        image = await self.build(job, request.frontend, attrs, request.cache_imports)
+        return BridgeSolveResponse(result=Result(ref=Ref(id=image, definition=image_definition(image))))
+
+    async def _fetch(self, job: BuildJob, definition: Definition) -> str:
+        """Fetch files that the client inspects before building, and return their ref. They are kept until the job ends."""
+        place = parse_definition(definition)
+        if place.address.startswith(IMAGE_SCHEME):
+            raise Unsupported(LLB_UNSUPPORTED)
+        async with AsyncExitStack() as held, AsyncExitStack() as stack:
+            work = await held.enter_async_context(self._builder.workspace())
+            folder = await (await self._open_sources(job, work, stack)).fetch(place)
+            if job.ended_at is None:
+                job.resources.push_async_exit(held.pop_all())
+        ref = f"files-{len(job.fetched_dirs)}"
+        job.fetched_dirs[ref] = folder
+        return ref
+
+    async def _stat_file(self, headers: Headers, request: StatFileRequest) -> StatFileResponse:
+        tree = await self._find_tree(headers, request.ref)
+        return StatFileResponse(stat=await asyncio.to_thread(stat_file, tree, request.path))
+
+    async def _read_file(self, headers: Headers, request: ReadFileRequest) -> ReadFileResponse:
+        tree, part = await self._find_tree(headers, request.ref), request.range or FileRange()
+        return ReadFileResponse(data=await asyncio.to_thread(read_file, tree, request.path, part.offset, part.length))
+
+    async def _find_tree(self, headers: Headers, ref: str) -> Path:
+        if (found := (await self._get_job(headers)).fetched_dirs.get(ref)) is None:
+            raise Unsupported("files can be read of repositories and downloads only")
+        return found
+
+    async def _return(self, headers: Headers, request: ReturnRequest) -> Empty:
+        """Handle the end of the client's frontend, which returns an image, nothing or an error."""
+        job = await self._get_job(headers)
+        if job.frontend_result.done():
+            return Empty()
+        if request.error:
+            job.frontend_result.set_exception(
+                GrpcStatusError(request.error.code, request.error.message, encode(request.error))
+            )
+            return Empty()
+        image = request.result.ref.id if request.result and request.result.ref else ""
+        if image and image not in job.images:
+            raise NotFound(f"{image!r} is no result of this build")
+        job.frontend_result.set_result(image)
+        return Empty()
+
+    async def _get_job(self, headers: Headers) -> BuildJob:
+        return await self._jobs.get_running(headers.get(_BUILD_ID_HEADER, ""))
+
+    async def build(self, job: BuildJob, frontend: str, attrs: Mapping[str, str], imports: Iterable[Typed]) -> str:
+        """Run the build that the attributes describe and return the image id. Raises ShoalError."""
+        if frontend not in FRONTENDS:
+            raise Unsupported(f"the frontend {frontend!r} is not supported: this engine's builder reads Dockerfiles")
+        job.attrs = dict(attrs)
+        wishes = parse_frontend_attrs(attrs, imports)
+        try:
+            async with AsyncExitStack() as stack:
+                work = await stack.enter_async_context(self._builder.workspace())
+                sources = await self._open_sources(job, work, stack)
+                request, context = await sources.load(wishes)
+                request = replace(request, tags=job.tags)
+                image = await self._builder.build(request, context, job.progress, sources.session, sources.helpers)
+        except ShoalError as error:
+            raise _with_location(error, job.progress) from None
+        job.images.add(image)
+        return image
+
+    async def _open_sources(self, job: BuildJob, folder: Path, stack: AsyncExitStack) -> SourceFetcher:
+        """Return a fetcher that downloads into `folder` and is valid until `stack` closes."""
+        session = await self._sessions.get(job.request.session)
+        helpers = await stack.enter_async_context(self._builder.helper_pool())
+
+        async def persistent_dir(name: str) -> Path:
+            return await stack.enter_async_context(self._builder.persistent_workspace(name))
+
+        return SourceFetcher(session, folder, persistent_dir, job.progress, helpers, shutil.disk_usage(folder).free)
+
+
+def _ping_response(worker: Worker) -> Pong:
+    return Pong(
+        frontend=tuple(Capability(id=cap, enabled=True) for cap in _FRONTEND_CAPS),
+        llb=tuple(Capability(id=cap, enabled=True) for cap in _LLB_CAPS),
+        workers=(worker,),
+    )
+
+
+def _with_location(error: ShoalError, board: StatusBuffer) -> Exception:
+    """Attach the Dockerfile location to the error, if it is known."""
+    line = parse_error_line(error) or (board.failed_step.line if board.failed_step else 0)
+    return DockerfileStatusError(error, board.source, line) if board.source and line else error

@@ -1,0 +1,79 @@
+"""Exposes the build cache through the BuildKit protocol, for `docker buildx du` and `docker builder prune`."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Mapping, Sequence
+
+from common.api.filters import Filters
+from common.errors import InvalidArgument
+from worker.builder.buildkit.grpc import GrpcMethod
+from worker.builder.buildkit.messages import DiskUsageRequest, DiskUsageResponse, PruneRequest, UsageRecord
+from worker.builder.pruning import CACHE_FILTERS, BuildCache, CacheRecord
+
+_SERVICE_PATH = "/moby.buildkit.v1.Control/"
+_SECOND = 10**9
+_BOOLEAN_FILTERS = ("inuse", "shared", "private")
+Headers = Mapping[str, str]
+
+
+class CacheService:
+    def __init__(self, cache: BuildCache) -> None:
+        self._cache = cache
+
+    def methods(self) -> dict[str, GrpcMethod]:
+        return {
+            f"{_SERVICE_PATH}DiskUsage": GrpcMethod(DiskUsageRequest, self._disk_usage),
+            f"{_SERVICE_PATH}Prune": GrpcMethod(PruneRequest, self._prune),
+        }
+
+    async def _disk_usage(self, _: Headers, request: DiskUsageRequest) -> DiskUsageResponse:
+        chosen = self._cache.filter_records(parse_cache_filters(request.filter))
+        return DiskUsageResponse(record=tuple(_usage_record(row) for row in chosen))
+
+    async def _prune(self, _: Headers, request: PruneRequest) -> AsyncIterator[UsageRecord]:
+        """Yield each removed record. Its size is 0 if an image still uses the layer."""
+        filters = parse_cache_filters(request.filter, unused_for=request.keep_duration)
+        rows = {row.id: row for row in self._cache.list_records()}
+        keep = max(request.reserved_space, request.max_used_space)
+        done = await self._cache.prune(filters, every=request.all, keep=keep, free=request.min_free_space)
+        for id in done["CachesDeleted"] or ():
+            yield _usage_record(rows[id])
+
+
+def parse_cache_filters(texts: Sequence[str], unused_for: int = 0) -> Filters:
+    """Convert BuildKit filters ("id~=abc,inuse") to engine filters. `unused_for` is in nanoseconds. Raises InvalidArgument."""
+    found: dict[str, list[str]] = {}
+    for text in (part for whole in texts for part in whole.split(",") if part):
+        name, sign, value = _split_filter(text)
+        if name not in CACHE_FILTERS or (name in _BOOLEAN_FILTERS) == bool(sign):
+            raise InvalidArgument(
+                f"the cache filter {text!r} is not supported: name==value, id~=prefix, or one of {', '.join(_BOOLEAN_FILTERS)}"
+            )
+        found.setdefault(name, []).append(value if sign else "true")
+    if unused_for:
+        found["unused-for"] = [f"{unused_for // _SECOND}s"]
+    return Filters(found)
+
+
+def _split_filter(text: str) -> tuple[str, str, str]:
+    for sign in ("==", "~="):
+        name, found, value = text.partition(sign)
+        if found:
+            return name, sign, value
+    return text, "", ""
+
+
+def _usage_record(row: CacheRecord) -> UsageRecord:
+    return UsageRecord(
+        id=row.id,
+        mutable=row.kind in ("exec.cachemount", "source.local"),
+        in_use=row.in_use,
+        size=0 if row.shared else row.size,
+        created_at=row.created_at,
+        last_used_at=row.used_at,
+        usage_count=row.uses,
+        description=row.description,
+        record_type=row.kind,
+        shared=row.shared,
+        parents=row.parents,
+    )

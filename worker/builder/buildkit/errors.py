@@ -1,0 +1,37 @@
+"""Converts errors to gRPC statuses for BuildKit clients, with the relevant Dockerfile lines in the details."""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+
+from common.errors import ShoalError
+from worker.builder.buildkit.grpc import UNKNOWN, GrpcStatusError
+from worker.builder.buildkit.messages import Any, RpcStatus, SourceInfo
+from worker.builder.buildkit.protobuf import encode
+
+_SOURCE_TYPE_URL = "github.com/moby/buildkit/errdefs.Source+json"
+_LINE_PATTERN = re.compile(r"parse error on line (\d+)")
+
+
+class DockerfileStatusError(GrpcStatusError):
+    """A build error with a Dockerfile location, which clients display as an excerpt."""
+
+    def __init__(self, error: ShoalError, source: SourceInfo, line: int) -> None:
+        place = {"line": line}
+        info = {"filename": source.filename, "data": base64.b64encode(source.data).decode()}
+        detail = json.dumps({"info": info, "ranges": [{"start": place, "end": place}]}).encode()
+        status = RpcStatus(code=UNKNOWN, message=error.message, details=(Any(type_url=_SOURCE_TYPE_URL, value=detail),))
+        super().__init__(UNKNOWN, error.message, encode(status))
+
+
+def to_grpc_error(error: ShoalError) -> GrpcStatusError:
+    """Convert to status Unknown, the only code for which clients do not prefix the message with the code's name."""
+    return GrpcStatusError(UNKNOWN, error.message)
+
+
+def parse_error_line(error: ShoalError) -> int:
+    """Return the line number in a parse error's message, or 0."""
+    found = _LINE_PATTERN.search(error.message)
+    return int(found[1]) if found else 0

@@ -1,0 +1,46 @@
+"""Parses the exporters and cache exports of a BuildKit request. Does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+import msgspec
+
+from common.errors import Unsupported
+from worker.builder.buildkit.messages import Typed
+
+_EXPORTER_TYPES = ("moby", "tar", "local")
+
+
+class Export(msgspec.Struct, frozen=True, kw_only=True):
+    """One requested output. `kind` is moby (an image on this node), or tar or local (files sent to the client)."""
+
+    kind: str
+    tags: tuple[str, ...] = ()
+
+
+def parse_exporters(wanted: Sequence[Typed]) -> tuple[Export, ...]:
+    """Parse the exporters. Raises Unsupported for an unknown type."""
+    return tuple(_parse_exporter(one) for one in wanted)
+
+
+def _parse_exporter(wanted: Typed) -> Export:
+    """Parse one exporter, using only its "name" attribute.
+
+    Clients add attributes for other engines' exporters, which Docker also ignores. With `push`, the client itself requests the
+    push.
+    """
+    if wanted.type not in _EXPORTER_TYPES:
+        raise Unsupported(
+            f"an output of type {wanted.type!r} is not supported: an image here, or its files (tar, local)"
+        )
+    return Export(kind=wanted.type, tags=tuple(tag for tag in wanted.attrs.get("name", "").split(",") if tag))
+
+
+def check_cache_exports(entries: Iterable[Typed]) -> None:
+    """Accept only inline cache exports, which are implicit because every image serves as a cache. Raises Unsupported."""
+    for entry in entries:
+        if entry.type != "inline":
+            raise Unsupported(
+                f"writing a cache of type {entry.type!r} is not supported: push the image and use --cache-from"
+            )

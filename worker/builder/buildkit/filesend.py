@@ -1,0 +1,118 @@
+"""Sends files to a client for `--output type=local`, using fsutil's protocol."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import stat as modes
+from collections.abc import Iterator
+from itertools import islice
+from pathlib import Path
+
+from worker.builder.buildkit.grpc import GrpcClient, MessageStream
+from worker.builder.buildkit.session_messages import DATA, FAILURE, FINISH, REQUEST, STAT, Packet, Stat
+
+FILE_SEND_PATH = "/moby.filesync.v1.FileSend/DiffCopy"
+_CHUNK_SIZE = 1 << 17
+_STAT_BATCH_SIZE = 500  # files to stat per thread call
+# sockets cannot be sent
+_GO_FILE_TYPES = {
+    modes.S_IFDIR: 1 << 31,
+    modes.S_IFLNK: 1 << 27,
+    modes.S_IFBLK: 1 << 26,
+    modes.S_IFIFO: 1 << 25,
+    modes.S_IFCHR: 1 << 26 | 1 << 21,
+    modes.S_IFREG: 0,
+}
+_GO_SPECIAL_BITS = ((modes.S_ISUID, 1 << 23), (modes.S_ISGID, 1 << 22), (modes.S_ISVTX, 1 << 20))
+
+
+async def send_directory(caller: GrpcClient, folder: Path) -> None:
+    """Send everything under `folder`. Raises CallFailed, StreamLost, OSError."""
+    async with caller.open(FILE_SEND_PATH, Packet) as pipe:
+        sender = _Sender(pipe, folder)
+        async with asyncio.TaskGroup() as group:
+            describing = group.create_task(sender.send_listing())
+            await sender.serve()
+            describing.cancel()
+        await pipe.end()
+
+
+class _Sender:
+    def __init__(self, pipe: MessageStream[Packet, Packet], folder: Path) -> None:
+        self._pipe = pipe
+        self._directory = folder
+        self._paths: list[str] = []  # in listing order
+
+    async def send_listing(self) -> None:
+        """Send each file's metadata in walk order."""
+        stats = _walk(self._directory)
+        while batch := await asyncio.to_thread(lambda: list(islice(stats, _STAT_BATCH_SIZE))):
+            for stat in batch:
+                self._paths.append(stat.path)
+                await self._pipe.send(Packet(type=STAT, stat=stat))
+        await self._pipe.send(Packet(type=STAT))
+
+    async def serve(self) -> None:
+        """Send the contents that the client requests, until it finishes."""
+        while packets := await self._pipe.receive():
+            for packet in packets:
+                if packet.type == REQUEST:
+                    await self._send_file(packet.id)
+                elif packet.type == FAILURE:
+                    raise OSError(f"the client could not write the files: {packet.data.decode(errors='replace')}")
+                elif packet.type == FINISH:
+                    await self._pipe.send(Packet(type=FINISH))
+                    return
+
+    async def _send_file(self, number: int) -> None:
+        with (self._directory / self._paths[number]).open("rb") as file:
+            while data := await asyncio.to_thread(file.read, _CHUNK_SIZE):
+                await self._pipe.send(Packet(type=DATA, id=number, data=data))
+        await self._pipe.send(Packet(type=DATA, id=number))
+
+
+def _walk(folder: Path) -> Iterator[Stat]:
+    """Yield parents before their children. Later names of a file are reported as hard links to the first."""
+    seen: dict[tuple[int, int], str] = {}
+    pending = [iter(_sorted_entries(folder))]
+    while pending:
+        entry = next(pending[-1], None)
+        if entry is None:
+            pending.pop()
+            continue
+        found = entry.stat(follow_symlinks=False)
+        if modes.S_IFMT(found.st_mode) in _GO_FILE_TYPES:
+            yield _describe_file(entry.path, str(Path(entry.path).relative_to(folder)), found, seen)
+        if modes.S_ISDIR(found.st_mode):
+            pending.append(iter(_sorted_entries(Path(entry.path))))
+
+
+def _sorted_entries(folder: Path) -> list[os.DirEntry[str]]:
+    with os.scandir(folder) as found:
+        return sorted(found, key=lambda entry: os.fsencode(entry.name))
+
+
+def _describe_file(path: str, name: str, found: os.stat_result, seen: dict[tuple[int, int], str]) -> Stat:
+    if modes.S_ISLNK(found.st_mode):
+        return to_fsutil_stat(found, name, os.readlink(path))
+    first = name
+    if modes.S_ISREG(found.st_mode) and found.st_nlink > 1:
+        first = seen.setdefault((found.st_dev, found.st_ino), name)
+    return to_fsutil_stat(found, name, first if first != name else "")
+
+
+def to_fsutil_stat(found: os.stat_result, name: str, link: str = "") -> Stat:
+    """Convert to an fsutil Stat, with Go's mode bits."""
+    special = sum(flag for bit, flag in _GO_SPECIAL_BITS if found.st_mode & bit)
+    return Stat(
+        path=name,
+        mode=_GO_FILE_TYPES.get(modes.S_IFMT(found.st_mode), 0) | special | found.st_mode & 0o777,
+        uid=found.st_uid,
+        gid=found.st_gid,
+        size=found.st_size if modes.S_ISREG(found.st_mode) and not link else 0,
+        mod_time=found.st_mtime_ns,
+        linkname=link,
+        devmajor=os.major(found.st_rdev),
+        devminor=os.minor(found.st_rdev),
+    )

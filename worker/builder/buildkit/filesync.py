@@ -1,0 +1,154 @@
+"""Receives a client's files into a mirror (worker/builder/mirrors.py) with fsutil's protocol (FileSync/DiffCopy).
+
+The client describes each file in walk order, then sends the contents that are requested by index. Descriptions are passed on
+undecoded: the mirror parses only those it has not seen, in a helper process.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from urllib.parse import quote_plus
+
+from common.errors import InvalidArgument, TooLarge
+from common.protocol.context_transfer import (
+    MAX_LISTING,
+    decode_records,
+    encode_chunk,
+    encode_record,
+    encode_transfer_header,
+)
+from worker.builder.base import BuildContext
+from worker.builder.buildkit.grpc import GrpcClient, MessageStream
+from worker.builder.buildkit.http2 import StreamLost
+from worker.builder.buildkit.protobuf import decode
+from worker.builder.buildkit.session_messages import DATA, FAILURE, FINISH, REQUEST, STAT, Packet
+from worker.builder.file_workers import HelperPool
+from worker.builder.mirrors import ContentsMissing, update_mirror
+
+_METHOD_PATH = "/moby.filesync.v1.FileSync/DiffCopy"
+_STAT_FIELD_TAG = b"\x12"  # first byte of a packet whose first field is `stat`
+_REQUEST_BATCH_SIZE = 500  # requests encoded before yielding to the event loop
+_SMALL_LISTING_SIZE, _SMALL_FILE_SIZE = 512, 16 << 10  # bytes
+_INCOMPLETE = "the client ended the transfer of its files before they were complete"
+BytesCallback = Callable[[int], None]
+PacketStream = MessageStream[Packet, Packet]
+
+
+async def sync_directory(
+    caller: GrpcClient,
+    name: str,
+    folder: Path,
+    helpers: HelperPool,
+    *,
+    only: Sequence[str] = (),
+    exclude: Sequence[str] = (),
+    advance: BytesCallback = lambda _: None,
+) -> BuildContext:
+    """Mirror the client's directory `name` into `folder`. `only` restricts the paths, and `exclude` holds .dockerignore lines.
+
+    `advance` is called with the number of bytes as they arrive. Raises CallFailed, StreamLost, InvalidArgument, TooLarge,
+    NoSpace.
+    """
+    metadata = [("dir-name", name), *_list_metadata("followpaths", only), *_list_metadata("exclude-patterns", exclude)]
+    async with caller.open(_METHOD_PATH, Packet, metadata) as pipe:
+        listing = await _receive_listing(pipe)
+
+        async def request_and_update(numbers: Sequence[int]) -> BuildContext:
+            # the client accepts requests only while we read
+            asking = asyncio.create_task(_request_contents(pipe, numbers))
+            try:
+                return await update_mirror(
+                    helpers, folder, "buildkit", _encode_transfer(pipe, listing, numbers, advance)
+                )
+            finally:
+                asking.cancel()
+                await asyncio.wait([asking])
+
+        try:
+            # Most contexts have no .dockerignore, and mirroring nothing into an empty directory needs no helper.
+            context = (
+                await request_and_update(_prefetch_indexes(listing))
+                if listing or os.listdir(folder)
+                else BuildContext(folder=folder)
+            )
+        except ContentsMissing as lacking:
+            context = await request_and_update(lacking.file_indexes)
+        await _finish(pipe)
+    return context
+
+
+async def _receive_listing(pipe: PacketStream) -> bytes:
+    listing = bytearray()
+    while packets := await pipe.receive_encoded():
+        for packet in packets:
+            if not packet.startswith(_STAT_FIELD_TAG) and _expect_type(decode(packet, Packet), STAT).stat is None:
+                return bytes(listing)
+            listing += encode_record(packet)
+        if len(listing) > MAX_LISTING:
+            raise TooLarge("the build context has too many files: leave some out by a .dockerignore")
+    raise InvalidArgument(_INCOMPLETE)
+
+
+def _prefetch_indexes(listing: bytes) -> Sequence[int]:
+    """Return all file indexes if the listing has only a few small files, such as a Dockerfile, and otherwise none.
+
+    The mirror always needs such files, so this saves a round trip to it. It is all or none because a client sends each file only
+    once.
+    """
+    described = (
+        [decode(packet, Packet).stat for packet in decode_records(listing)]
+        if len(listing) <= _SMALL_LISTING_SIZE
+        else []
+    )
+    small = all(
+        one and one.mode <= 0o777 and not one.linkname and 0 < one.size <= _SMALL_FILE_SIZE for one in described
+    )
+    return range(len(described)) if small else ()
+
+
+async def _request_contents(pipe: PacketStream, numbers: Sequence[int]) -> None:
+    with suppress(StreamLost, ConnectionError):  # the reader of the responses gets the same error
+        for start in range(0, len(numbers), _REQUEST_BATCH_SIZE):
+            await pipe.send(
+                *(Packet(type=REQUEST, id=number) for number in numbers[start : start + _REQUEST_BATCH_SIZE])
+            )
+            await asyncio.sleep(0)
+
+
+async def _encode_transfer(
+    pipe: PacketStream, listing: bytes, numbers: Sequence[int], advance: BytesCallback
+) -> AsyncIterator[bytes]:
+    yield encode_transfer_header(listing, numbers)
+    left = len(numbers)
+    while left > 0:
+        if not (packets := [_expect_type(packet, DATA) for packet in await pipe.receive()]):
+            raise InvalidArgument(_INCOMPLETE)
+        left -= sum(not packet.data for packet in packets)
+        advance(sum(len(packet.data) for packet in packets))
+        yield b"".join(encode_chunk(packet.id & 0xFFFFFFFF, packet.data) for packet in packets)
+
+
+async def _finish(pipe: PacketStream) -> None:
+    """End the transfer without waiting for the client to echo FINISH, since all data has arrived."""
+    await pipe.send(Packet(type=FINISH))
+    await pipe.end()
+    pipe.stream.detach()
+
+
+def _expect_type(packet: Packet, kind: int) -> Packet:
+    if packet.type == FAILURE:
+        raise InvalidArgument(f"the client failed to send its files: {packet.data.decode(errors='replace')}")
+    if packet.type != kind:
+        raise InvalidArgument(_INCOMPLETE if packet.type == FINISH else "the client sent what it was not asked for")
+    return packet
+
+
+def _list_metadata(name: str, values: Sequence[str]) -> list[tuple[str, str]]:
+    """Encode a list as gRPC metadata. If any value is not ASCII, all are percent-encoded and an extra key signals that."""
+    if all(value.isascii() for value in values):
+        return [(name, value) for value in values]
+    return [*((name, quote_plus(value)) for value in values), (f"{name}-encoded", "1")]

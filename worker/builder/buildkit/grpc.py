@@ -1,0 +1,207 @@
+"""Implements gRPC over HTTP/2 streams: length-prefixed messages followed by a status.
+
+`GrpcServer` dispatches incoming calls, and `GrpcClient` makes outgoing ones.
+"""
+
+from __future__ import annotations
+
+import base64
+import inspect
+import struct
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from contextlib import aclosing, asynccontextmanager
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
+from urllib.parse import unquote
+
+import structlog
+
+from common.errors import ShoalError, TooLarge
+from common.masking import mask_credentials
+from worker.builder.buildkit.http2 import Headers, Http2Connection, Http2Stream
+from worker.builder.buildkit.protobuf import Message, decode, encode
+
+Q = TypeVar("Q", bound=Message)
+A = TypeVar("A", bound=Message)
+OK, UNKNOWN, NOT_FOUND, UNIMPLEMENTED, INTERNAL = 0, 2, 5, 12, 13
+_MAX_MESSAGE_SIZE = 16 << 20
+_MESSAGE_PREFIX = struct.Struct(">?I")  # compressed flag, message length
+_CONTENT_TYPE = ("content-type", "application/grpc")
+
+log = structlog.get_logger()
+
+
+class CallFailed(Exception):
+    """The peer responded with a status other than OK."""
+
+    def __init__(self, code: int, message: str) -> None:
+        super().__init__(message)
+        self.code = code
+        self.message = message
+
+
+class GrpcStatusError(Exception):
+    """Raised by a handler to respond with a gRPC status. `details` is an encoded google.rpc.Status."""
+
+    def __init__(self, code: int, message: str, details: bytes = b"") -> None:
+        super().__init__(message)
+        self.code, self.message, self.details = code, message, details
+
+
+class MessageStream(Generic[Q, A]):
+    """Sends messages of type Q and receives messages of type A over one HTTP/2 stream."""
+
+    def __init__(self, stream: Http2Stream, receives: type[A]) -> None:
+        self.stream = stream
+        self._message_type = receives
+        self._buffer = bytearray()
+
+    async def send(self, *messages: Q | bytes) -> None:
+        """Send the messages. A bytes value is taken as already encoded."""
+        encoded = [message if isinstance(message, bytes) else encode(message) for message in messages]
+        await self.stream.send(b"".join(_MESSAGE_PREFIX.pack(False, len(data)) + data for data in encoded))
+
+    async def end(self) -> None:
+        await self.stream.end()
+
+    async def receive(self) -> list[A]:
+        """Wait for messages and return all that have arrived, or [] at the end of the stream. Raises StreamLost, CallFailed."""
+        return [decode(data, self._message_type) for data in await self.receive_encoded()]
+
+    async def receive_encoded(self) -> list[bytes]:
+        """Receive messages like `receive`, but without decoding them."""
+        while not (whole := self._pop_messages()):
+            data = await self.stream.read()
+            if not data:
+                _check_status(self.stream.headers)
+                return []
+            self._buffer += data
+        return whole
+
+    async def receive_one(self) -> A:
+        """Return the first message. No further messages are expected."""
+        found = await self.receive()
+        if not found:
+            raise CallFailed(INTERNAL, "the call ended without an answer")
+        return found[0]
+
+    def _pop_messages(self) -> list[bytes]:
+        found, at, data = [], 0, bytes(self._buffer)
+        while len(data) - at >= _MESSAGE_PREFIX.size:
+            compressed, length = _MESSAGE_PREFIX.unpack_from(data, at)
+            if compressed or length > _MAX_MESSAGE_SIZE:
+                raise TooLarge(f"a gRPC message of {length} bytes, or a compressed one, is not taken")
+            if (end := at + _MESSAGE_PREFIX.size + length) > len(data):
+                break
+            found.append(data[end - length : end])
+            at = end
+        del self._buffer[:at]
+        return found
+
+
+def _check_status(headers: Mapping[str, str]) -> None:
+    code = int(headers.get("grpc-status", UNKNOWN))
+    if code != OK:
+        raise CallFailed(code, unquote(headers.get("grpc-message", "")) or f"gRPC status {code}")
+
+
+@dataclass(frozen=True)
+class GrpcMethod:
+    """A gRPC method. `handler(headers, request)` is a coroutine for a unary response, or an async generator for a stream.
+
+    With `both_ways` (bidirectional streaming), it is a coroutine that receives the MessageStream instead of a request.
+    """
+
+    request: type[Any]
+    handler: Callable[[Mapping[str, str], Any], Any]
+    both_ways: bool = False
+
+
+def is_grpc_request(stream: Http2Stream) -> bool:
+    return stream.headers.get("content-type", "").startswith(_CONTENT_TYPE[1])
+
+
+class GrpcServer:
+    """Dispatches calls to methods by path. `explain` converts a ShoalError to a gRPC status."""
+
+    def __init__(self, table: Mapping[str, GrpcMethod], explain: Callable[[ShoalError], GrpcStatusError]) -> None:
+        self._methods = table
+        self._to_status = explain
+
+    async def __call__(self, stream: Http2Stream) -> None:
+        path = stream.headers[":path"]
+        try:
+            method = self._methods.get(path)
+            if method is None:
+                raise GrpcStatusError(UNIMPLEMENTED, f"{path} is not supported by this engine's builder")
+            pipe: MessageStream[Any, Any] = MessageStream(stream, method.request)
+            if method.both_ways:
+                await stream.send_headers([(":status", "200"), _CONTENT_TYPE])
+                await method.handler(stream.headers, pipe)
+            else:
+                await self._send_response(pipe, method.handler(stream.headers, await pipe.receive_one()))
+            await _send_trailers(stream, OK)
+        except GrpcStatusError as refused:
+            await _send_trailers(stream, refused.code, refused.message, refused.details)
+        except ShoalError as error:
+            told = self._to_status(error)
+            await _send_trailers(stream, told.code, told.message, told.details)
+        except CallFailed as failed:
+            await _send_trailers(stream, failed.code, failed.message)
+        except (OSError, ValueError) as error:
+            log.exception("call failed", path=path)
+            await _send_trailers(stream, INTERNAL, mask_credentials(f"internal error: {type(error).__name__}: {error}"))
+
+    @staticmethod
+    async def _send_response(pipe: MessageStream[Any, Any], result: Any) -> None:
+        if not inspect.isasyncgen(result):
+            answer = await result
+            await pipe.stream.send_headers([(":status", "200"), _CONTENT_TYPE])
+            await pipe.send(answer)
+            return
+        await pipe.stream.send_headers([(":status", "200"), _CONTENT_TYPE])
+        async with aclosing(result):
+            async for message in result:
+                await pipe.send(message)
+
+
+async def _send_trailers(stream: Http2Stream, code: int, message: str = "", details: bytes = b"") -> None:
+    trailers: Headers = [("grpc-status", str(code))]
+    if message:
+        trailers.append(("grpc-message", _percent_encode(message)))
+    if details:
+        trailers.append(("grpc-status-details-bin", base64.b64encode(details).decode().rstrip("=")))
+    if not stream.headers_sent:
+        trailers = [(":status", "200"), _CONTENT_TYPE, *trailers]
+    await stream.send_headers(trailers, end=True)
+
+
+def _percent_encode(text: str) -> str:
+    """Percent-encode a status message as gRPC requires: every byte except printable ASCII other than "%"."""
+    return "".join(chr(b) if 0x20 <= b <= 0x7E and b != 0x25 else f"%{b:02X}" for b in text.encode())
+
+
+class GrpcClient:
+    """Makes gRPC calls over a connection on which the daemon is the HTTP/2 client."""
+
+    def __init__(self, link: Http2Connection) -> None:
+        self._connection = link
+
+    @asynccontextmanager
+    async def open(
+        self, path: str, answer: type[A], metadata: Iterable[tuple[str, str]] = ()
+    ) -> AsyncIterator[MessageStream[Any, A]]:
+        """Open a bidirectional streaming call, which ends when the block exits."""
+        head = [(":method", "POST"), (":scheme", "http"), (":path", path), (":authority", "localhost")]
+        stream = await self._connection.open_stream([*head, ("te", "trailers"), _CONTENT_TYPE, *metadata])
+        try:
+            yield MessageStream(stream, answer)
+        finally:
+            await stream.reset()
+
+    async def call(self, path: str, request: Message, answer: type[A], metadata: Iterable[tuple[str, str]] = ()) -> A:
+        """Make a unary call. Raises CallFailed, StreamLost."""
+        async with self.open(path, answer, metadata) as pipe:
+            await pipe.send(request)
+            await pipe.end()
+            return await pipe.receive_one()

@@ -1,0 +1,81 @@
+"""Defines the messages of BuildKit's build history (control.proto) and containerd's Content service (content.proto).
+
+Clients use the latter to read the blobs that a record refers to. Names follow the upstream definitions.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Annotated
+
+from worker.builder.buildkit.messages import RpcStatus, Typed
+from worker.builder.buildkit.protobuf import Message
+
+STARTED, COMPLETE, DELETED = 0, 1, 2
+
+
+class HistoryRequest(Message, frozen=True, kw_only=True):
+    active_only: Annotated[bool, 1] = False
+    ref: Annotated[str, 2] = ""
+    early_exit: Annotated[bool, 3] = False
+
+
+class Descriptor(Message, frozen=True, kw_only=True):
+    media_type: Annotated[str, 1] = ""
+    digest: Annotated[str, 2] = ""
+    size: Annotated[int, 3] = 0
+
+
+class HistoryRecord(Message, frozen=True, kw_only=True):
+    ref: Annotated[str, 1] = ""
+    frontend: Annotated[str, 2] = ""
+    frontend_attrs: Annotated[dict[str, str], 3] = {}
+    exporters: Annotated[tuple[Typed, ...], 4] = ()
+    error: Annotated[RpcStatus | None, 5] = None
+    created_at: Annotated[datetime | None, 6] = None
+    completed_at: Annotated[datetime | None, 7] = None
+    exporter_response: Annotated[dict[str, str], 9] = {}
+    trace: Annotated[Descriptor | None, 13] = None
+    pinned: Annotated[bool, 14] = False
+    cached_steps: Annotated[int, 15] = 0
+    total_steps: Annotated[int, 16] = 0
+    completed_steps: Annotated[int, 17] = 0
+
+
+class HistoryEvent(Message, frozen=True, kw_only=True):
+    type: Annotated[int, 1] = STARTED
+    record: Annotated[HistoryRecord | None, 2] = None
+
+
+class UpdateHistoryRequest(Message, frozen=True, kw_only=True):
+    ref: Annotated[str, 1] = ""
+    pinned: Annotated[bool, 2] = False
+    delete: Annotated[bool, 3] = False
+
+
+class ContentInfo(Message, frozen=True, kw_only=True):
+    digest: Annotated[str, 1] = ""
+    size: Annotated[int, 2] = 0
+    created_at: Annotated[datetime | None, 3] = None
+    updated_at: Annotated[datetime | None, 4] = None
+
+
+class InfoRequest(Message, frozen=True, kw_only=True):
+    digest: Annotated[str, 1] = ""
+
+
+class InfoResponse(Message, frozen=True, kw_only=True):
+    info: Annotated[ContentInfo | None, 1] = None
+
+
+class ReadRequest(Message, frozen=True, kw_only=True):
+    """Requests a byte range. A `size` of 0 means everything after `offset`."""
+
+    digest: Annotated[str, 1] = ""
+    offset: Annotated[int, 2] = 0
+    size: Annotated[int, 3] = 0
+
+
+class ReadResponse(Message, frozen=True, kw_only=True):
+    offset: Annotated[int, 1] = 0
+    data: Annotated[bytes, 2] = b""

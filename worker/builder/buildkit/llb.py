@@ -1,0 +1,141 @@
+"""Encodes and decodes the LLB definitions that refer to images and remote files. Does no I/O.
+
+Only the subset of LLB that buildx generates for a URL is supported: a git repository, a download, or a path inside one.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import posixpath
+from collections.abc import Mapping
+from urllib.parse import urlencode
+
+import msgspec
+
+from common.errors import InvalidArgument, Unsupported
+from common.fs.gitsource import parse_git
+from worker.builder.buildkit.messages import Copy, Definition, FileAction, FileOperation, Input, Operation, Source
+from worker.builder.buildkit.protobuf import decode, encode
+
+LLB_UNSUPPORTED = "this engine's builder reads Dockerfiles, not LLB definitions"
+IMAGE_SCHEME = "docker-image://"
+_GIT_SCHEME = "git://"
+_HTTP_SCHEMES = ("http://", "https://")
+_INPUT_PREFIX = "input:"
+_MAX_COPY_DEPTH = 4  # nested copy operations
+# These affect how to fetch, not what: the session's secrets and agent use the default names, and times are irrelevant.
+_IGNORED_ATTRS = frozenset(
+    ("authheadersecret", "authtokensecret", "knownsshhosts", "mountsshsock", "advice", "mtime", "uid", "gid", "perm")
+)
+
+
+class RemoteSource(msgspec.Struct, frozen=True):
+    """An image, a git repository (with ref and subdirectory) or a download.
+
+    A download is the single file `name` or, if `name` is empty, an archive to unpack.
+    """
+
+    address: str
+    name: str = ""
+
+
+def image_definition(image: str) -> Definition:
+    """Return LLB that refers to an image: a source operation and a terminal operation.
+
+    Clients use such a definition to pass the result of one build to the next.
+    """
+    source = encode(Operation(source=Source(identifier=f"{IMAGE_SCHEME}{image}")))
+    whole = encode(Operation(inputs=(Input(digest=_digest(source)),)))
+    return Definition(operations=(source, whole), metadata={_digest(source): b"", _digest(whole): b""})
+
+
+def _digest(operation: bytes) -> str:
+    return f"sha256:{hashlib.sha256(operation).hexdigest()}"
+
+
+def parse_definition(definition: Definition) -> RemoteSource:
+    """Return the source that a definition refers to. Raises Unsupported for any other LLB."""
+    known = {_digest(raw): decode(raw, Operation) for raw in definition.operations}
+    one = decode(definition.operations[-1], Operation) if definition.operations else Operation()
+    copies: list[Copy] = []
+    while one.source is None:
+        below = known.get(one.inputs[0].digest) if len(one.inputs) == 1 else None
+        if below is None or len(copies) > _MAX_COPY_DEPTH:
+            raise Unsupported(LLB_UNSUPPORTED)
+        if one.file:
+            copies.append(_single_copy(one.file))
+        one = below
+    place = _parse_source(one.source)
+    for copy in reversed(copies):
+        place = _apply_copy(place, copy)
+    return place
+
+
+def _single_copy(operation: FileOperation) -> Copy:
+    """Return the operation's only action, which must be a copy to the root of an empty directory."""
+    match operation.actions:
+        case [FileAction(input=-1, copy=Copy(include=(), exclude=()) as copy)] if not copy.dest.strip("/"):
+            return copy
+    raise Unsupported(LLB_UNSUPPORTED)
+
+
+def _parse_source(source: Source) -> RemoteSource:
+    attrs = {name.partition(".")[2]: value for name, value in source.attrs.items()}
+    if source.identifier.startswith(IMAGE_SCHEME):
+        return RemoteSource(source.identifier)
+    if source.identifier.startswith(_HTTP_SCHEMES):
+        name = attrs.pop("filename", "") or posixpath.basename(source.identifier) or "index"
+        place = RemoteSource(source.identifier, name)
+    elif source.identifier.startswith(_GIT_SCHEME):
+        place = RemoteSource(_git_url(source.identifier, attrs))
+    else:
+        raise Unsupported(LLB_UNSUPPORTED)
+    if unknown := sorted(attrs.keys() - _IGNORED_ATTRS):
+        raise Unsupported(f"{source.identifier} with {', '.join(unknown)} is not supported by this engine's builder")
+    return place
+
+
+def _git_url(identifier: str, attrs: dict[str, str]) -> str:
+    """Return the git URL in `docker build` syntax, removing the attributes it covers from `attrs`. Raises Unsupported."""
+    url, _, part = identifier.partition("#")
+    query = {word: attrs.pop(name) for name, word in _GIT_QUERY_PARAMS.items() if name in attrs}
+    if attrs.pop("skipsubmodules", "") == "true":
+        query["submodules"] = "false"
+    address = "?".join(filter(None, (attrs.pop("fullurl", url), urlencode(query)))) + (f"#{part}" if part else "")
+    if parse_git(address) is None:
+        raise Unsupported(f"{address} is no address of a repository that this engine's builder knows")
+    return address
+
+
+_GIT_QUERY_PARAMS = {"checksum": "checksum", "keepgitdir": "keep-git-dir"}
+
+
+def _apply_copy(place: RemoteSource, copy: Copy) -> RemoteSource:
+    """Narrow the source to the part that the copy selects. Raises Unsupported."""
+    path = posixpath.normpath(f"/{copy.src}").strip("/")
+    if place.name:
+        if copy.unpack and path == place.name:
+            return RemoteSource(place.address)
+    elif not path:
+        return place
+    elif copy.contents and parse_git(place.address):
+        url, _, part = place.address.partition("#")
+        reference, _, folder = part.partition(":")
+        return RemoteSource(f"{url}#{reference}:{posixpath.join(folder, path)}")
+    raise Unsupported(f"a copy of {path!r} from {place.address} is not supported by this engine's builder")
+
+
+def resolve_inputs(attrs: Mapping[str, str], inputs: Mapping[str, Definition]) -> dict[str, str]:
+    """Return the attributes with references to inputs replaced by addresses. Raises Unsupported, InvalidArgument."""
+    places = {name: parse_definition(definition) for name, definition in inputs.items()}
+    found = dict(attrs)
+    for name, value in attrs.items():
+        if name.startswith("context:") and value.startswith(_INPUT_PREFIX):
+            if (key := value.removeprefix(_INPUT_PREFIX)) not in places:
+                raise InvalidArgument(f"the build context {value!r} is not among the request's inputs")
+            found[name] = places[key].address
+    if "context" in places:
+        if places.get("dockerfile", places["context"]) != places["context"]:
+            raise Unsupported("a Dockerfile from another place than the build context is not supported")
+        found["context"] = places["context"].address
+    return found

@@ -1,0 +1,67 @@
+"""Exports a build's result to the client, as a tar archive or as individual files."""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+from pathlib import Path
+
+from common.errors import InvalidArgument, NotFound
+from common.text.image_reference import parse_reference
+from worker.builder.base import Builder
+from worker.builder.buildkit.exports import Export
+from worker.builder.buildkit.filesend import FILE_SEND_PATH, send_directory
+from worker.builder.buildkit.grpc import CallFailed, GrpcClient
+from worker.builder.buildkit.http2 import StreamLost
+from worker.builder.buildkit.jobs import BuildJob
+from worker.builder.buildkit.progress import StatusBuffer
+from worker.builder.buildkit.session import BuildSession, BuildSessions
+from worker.builder.buildkit.session_messages import Bytes
+from worker.builder.buildkit.steps import make_step, report_step
+from worker.images.jobs import stream_job
+
+_CHUNK_SIZE = 1 << 20
+
+
+class ResultExporter:
+    def __init__(self, builder: Builder, sessions: BuildSessions) -> None:
+        self._builder = builder
+        self._sessions = sessions
+
+    async def export_result(self, job: BuildJob, image: str) -> dict[str, str]:
+        """Send the requested outputs to the client and return the exporter response. Raises ShoalError."""
+        if not image:
+            if job.exports:
+                raise NotFound("the build made no image, so there is nothing to put out")
+            return {}
+        for export in job.exports:
+            if export.kind != "moby":
+                session = await self._sessions.get(job.request.session)
+                await send_files(session, job.progress, self._builder, export, image)
+        answer = {"containerimage.digest": image, "containerimage.config.digest": image}
+        if job.tags:
+            answer["image.name"] = ",".join(str(parse_reference(tag).with_default_tag()) for tag in job.tags)
+        return answer
+
+
+async def send_files(session: BuildSession, board: StatusBuffer, builder: Builder, export: Export, image: str) -> None:
+    """Send an image's files to the client. Raises InvalidArgument if the client does not accept them."""
+    step = make_step("exporting to client tarball" if export.kind == "tar" else "exporting to client directory")
+    async with report_step(board, step), builder.mount_image(image) as folder:
+        try:
+            if export.kind == "tar":
+                await _send_archive(session.grpc_client, folder)
+            else:
+                await send_directory(session.grpc_client, folder)
+        except (CallFailed, StreamLost, OSError) as error:
+            raise InvalidArgument(f"the client did not take the build's output: {error}") from None
+
+
+async def _send_archive(caller: GrpcClient, folder: Path) -> None:
+    async with caller.open(FILE_SEND_PATH, Bytes) as pipe, stream_job("export", root=str(folder)) as (_, chunks):
+        async with aclosing(chunks):
+            async for chunk in chunks:
+                for start in range(0, len(chunk), _CHUNK_SIZE):
+                    await pipe.send(Bytes(data=chunk[start : start + _CHUNK_SIZE]))
+        await pipe.end()
+        while await pipe.receive():
+            pass

@@ -1,0 +1,154 @@
+"""Implements the Protocol Buffers wire format, for the subset of proto3 that BuildKit's services use.
+
+A message is a Struct whose fields are annotated with their numbers: `digest: Annotated[str, 1] = ""`. Supported types are str,
+bytes, int (int64 and types encoded the same way), bool, datetime (Timestamp), optional nested messages, tuples of these, and
+dicts (maps). Unknown fields are skipped, as the format requires, and default values are not written.
+"""
+
+from __future__ import annotations
+
+import types
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import cache
+from typing import Annotated, Any, TypeVar, Union, get_args, get_origin, get_type_hints
+
+import msgspec
+
+from common.errors import InvalidArgument
+from common.protocol.protowire import BYTES, VARINT, encode_varint, iter_fields, to_signed64
+
+M = TypeVar("M", bound="Message")
+
+
+class Message(msgspec.Struct, frozen=True, kw_only=True):
+    """The base class of all messages. Every field must have a default."""
+
+
+class _Timestamp(Message, frozen=True, kw_only=True):
+    seconds: Annotated[int, 1] = 0
+    nanos: Annotated[int, 2] = 0
+
+
+@dataclass(frozen=True)
+class _Codec:
+    """The wire type of a value, with functions that encode and decode it without its tag."""
+
+    wire: int
+    write: Callable[[Any], bytes]
+    read: Callable[[Any], Any]
+
+
+@dataclass(frozen=True)
+class _Field:
+    name: str
+    number: int
+    kind: _Codec
+    many: bool = False
+    pairs: tuple[_Codec, _Codec] | None = None
+
+
+def encode(message: Message) -> bytes:
+    parts: list[bytes] = []
+    for field in _fields(type(message)):
+        value = getattr(message, field.name)
+        if field.pairs:
+            parts += [_encode_map_entry(field, key, item) for key, item in value.items()]
+        elif field.many:
+            parts += [_encode_field(field.number, field.kind, item) for item in value]
+        elif value is not None and (value or isinstance(value, Message)):
+            parts.append(_encode_field(field.number, field.kind, value))
+    return b"".join(parts)
+
+
+def decode(data: bytes, kind: type[M]) -> M:
+    """Decode a message of type `kind`. Raises InvalidArgument if the data is malformed."""
+    fields = _fields_by_number(kind)
+    values: dict[str, Any] = {}
+    try:
+        for number, wire, raw in iter_fields(data):
+            field = fields.get(number)
+            if field is None:
+                continue
+            if wire != field.kind.wire:
+                raise ValueError(f"field {number} has wire type {wire}")
+            _store_field(values, field, raw)
+    except (ValueError, IndexError) as error:
+        raise InvalidArgument(f"not a {kind.__name__} of Protocol Buffers: {error}") from None
+    return kind(**{name: tuple(value) if isinstance(value, list) else value for name, value in values.items()})
+
+
+def _store_field(values: dict[str, Any], field: _Field, raw: Any) -> None:
+    if field.pairs:
+        key, item = _decode_map_entry(field.pairs, raw)
+        values.setdefault(field.name, {})[key] = item
+    elif field.many:
+        values.setdefault(field.name, []).append(field.kind.read(raw))
+    else:
+        values[field.name] = field.kind.read(raw)
+
+
+def _decode_map_entry(kinds: tuple[_Codec, _Codec], raw: bytes) -> tuple[Any, Any]:
+    found = {number: value for number, _, value in iter_fields(raw)}
+    return tuple(kind.read(found.get(number, b"" if kind.wire == BYTES else 0)) for number, kind in enumerate(kinds, 1))
+
+
+def _encode_map_entry(field: _Field, key: Any, value: Any) -> bytes:
+    assert field.pairs
+    return _encode_field(
+        field.number, _BYTES_CODEC, _encode_field(1, field.pairs[0], key) + _encode_field(2, field.pairs[1], value)
+    )
+
+
+def _encode_field(number: int, kind: _Codec, value: Any) -> bytes:
+    data = kind.write(value)
+    length = encode_varint(len(data)) if kind.wire == BYTES else b""
+    return encode_varint(number << 3 | kind.wire) + length + data
+
+
+def _encode_timestamp(moment: datetime) -> bytes:
+    return encode(_Timestamp(seconds=int(moment.timestamp() // 1), nanos=moment.microsecond * 1000))
+
+
+def _decode_timestamp(data: bytes) -> datetime:
+    stamp = decode(data, _Timestamp)
+    return datetime.fromtimestamp(stamp.seconds, UTC).replace(microsecond=stamp.nanos // 1000)
+
+
+_BYTES_CODEC = _Codec(BYTES, bytes, bytes)
+_CODECS: dict[Any, _Codec] = {
+    str: _Codec(BYTES, str.encode, lambda raw: raw.decode("utf-8", "surrogateescape")),
+    bytes: _BYTES_CODEC,
+    int: _Codec(VARINT, encode_varint, to_signed64),
+    bool: _Codec(VARINT, lambda value: encode_varint(int(value)), bool),
+    datetime: _Codec(BYTES, _encode_timestamp, _decode_timestamp),
+}
+
+
+@cache
+def _fields(kind: type[Message]) -> tuple[_Field, ...]:
+    hints = get_type_hints(kind, include_extras=True)
+    return tuple(_make_field(name, *get_args(hints[name])[:2]) for name in kind.__struct_fields__)
+
+
+@cache
+def _fields_by_number(kind: type[Message]) -> dict[int, _Field]:
+    return {field.number: field for field in _fields(kind)}
+
+
+def _make_field(name: str, hint: Any, number: int) -> _Field:
+    origin, inner = get_origin(hint), get_args(hint)
+    if origin is dict:
+        return _Field(name, number, _BYTES_CODEC, pairs=(_codec_for(inner[0]), _codec_for(inner[1])))
+    if origin is tuple:
+        return _Field(name, number, _codec_for(inner[0]), many=True)
+    if origin in (Union, types.UnionType):
+        hint = next(one for one in inner if one is not type(None))
+    return _Field(name, number, _codec_for(hint))
+
+
+def _codec_for(hint: Any) -> _Codec:
+    if found := _CODECS.get(hint):
+        return found
+    return _Codec(BYTES, encode, lambda raw: decode(raw, hint))

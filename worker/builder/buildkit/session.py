@@ -1,0 +1,141 @@
+"""Manages client sessions: the connections on which the daemon calls the client for files, credentials and secrets."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import suppress
+
+from common.aio.rendezvous import Rendezvous
+from common.errors import InvalidArgument, Unavailable
+from worker.builder.buildkit.grpc import NOT_FOUND, UNIMPLEMENTED, CallFailed, GrpcClient, MessageStream
+from worker.builder.buildkit.http2 import ByteTransport, Http2Connection, StreamLost
+from worker.builder.buildkit.session_messages import (
+    Bytes,
+    CheckAgentRequest,
+    CheckAgentResponse,
+    CredentialsRequest,
+    CredentialsResponse,
+    SecretRequest,
+    SecretResponse,
+)
+from worker.images.distribution.credentials import ANONYMOUS, Credentials
+
+_CHUNK_SIZE = 32 << 10  # bytes per message to an SSH agent
+_SSH_SERVICE_PATH = "/moby.sshforward.v1.SSH/"
+_HUB_HOST = "registry-1.docker.io"  # clients keep docker.io credentials under this host
+
+
+class BuildSession:
+    """Implements BuildClient over one client's session. Methods raise InvalidArgument if the client fails or disconnects."""
+
+    def __init__(self, caller: GrpcClient, shared_key: str = "") -> None:
+        """Wrap a session. Sessions with the same `shared_key` have the same client directories."""
+        self.grpc_client = caller
+        self.shared_key = shared_key
+
+    async def get_secret(self, id: str) -> bytes | None:
+        try:
+            path = "/moby.buildkit.secrets.v1.Secrets/GetSecret"
+            return (await self.grpc_client.call(path, SecretRequest(id=id), SecretResponse)).data
+        except CallFailed as failed:
+            if failed.code in (NOT_FOUND, UNIMPLEMENTED):
+                return None
+            raise InvalidArgument(f"the client could not give the secret {id!r}: {failed.message}") from None
+        except StreamLost as lost:
+            raise InvalidArgument(f"the client could not give the secret {id!r}: {lost}") from None
+
+    async def get_credentials(self, registry: str) -> Credentials:
+        """Return the client's credentials for a registry. A secret without a user name is an identity token."""
+        host = _HUB_HOST if registry == "docker.io" else registry
+        try:
+            path = "/moby.filesync.v1.Auth/Credentials"
+            found = await self.grpc_client.call(path, CredentialsRequest(host=host), CredentialsResponse)
+        except (CallFailed, StreamLost):
+            return ANONYMOUS
+        if not found.username:
+            return Credentials(identity_token=found.secret) if found.secret else ANONYMOUS
+        return Credentials(username=found.username, password=found.secret, server_address=registry)
+
+    async def has_ssh_agent(self, id: str) -> bool:
+        try:
+            await self.grpc_client.call(f"{_SSH_SERVICE_PATH}CheckAgent", CheckAgentRequest(id=id), CheckAgentResponse)
+        except CallFailed:
+            return False
+        except StreamLost as lost:
+            raise InvalidArgument(f"the client could not say whether it has the SSH agent {id!r}: {lost}") from None
+        return True
+
+    async def forward_ssh_agent(self, id: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with suppress(CallFailed, StreamLost, ConnectionError):
+            async with self.grpc_client.open(
+                f"{_SSH_SERVICE_PATH}ForwardAgent", Bytes, [("buildkit.ssh.id", id)]
+            ) as pipe:
+                asking = asyncio.create_task(_forward_requests(reader, pipe))
+                try:
+                    while answers := await pipe.receive():
+                        writer.writelines(answer.data for answer in answers)
+                        await writer.drain()
+                finally:
+                    asking.cancel()
+                    await asyncio.wait([asking])
+
+    async def read_upload(self, path: str) -> AsyncGenerator[bytes, None]:
+        """Stream the upload at this path: an archive that the client read from its standard input."""
+        try:
+            async with self.grpc_client.open("/moby.upload.v1.Upload/Pull", Bytes, [("urlpath", path)]) as pipe:
+                await pipe.end()
+                while pieces := await pipe.receive():
+                    for piece in pieces:
+                        yield piece.data
+        except (CallFailed, StreamLost) as error:
+            raise InvalidArgument(f"the client's upload broke off: {error}") from None
+
+
+async def _forward_requests(reader: asyncio.StreamReader, pipe: MessageStream[Bytes, Bytes]) -> None:
+    with suppress(StreamLost, ConnectionError):
+        while data := await reader.read(_CHUNK_SIZE):
+            await pipe.send(Bytes(data=data))
+        await pipe.end()
+
+
+class GrpcTunnel:
+    """A ByteTransport that carries a session's bytes as the messages of a gRPC call."""
+
+    def __init__(self, pipe: MessageStream[Bytes, Bytes]) -> None:
+        self._stream = pipe
+        self._send_lock = asyncio.Lock()
+
+    async def read(self) -> bytes:
+        with suppress(CallFailed, StreamLost):
+            while pieces := await self._stream.receive():
+                if data := b"".join(piece.data for piece in pieces):
+                    return data
+        return b""
+
+    async def send(self, data: bytes) -> None:
+        async with self._send_lock:
+            try:
+                await self._stream.send(Bytes(data=data))
+            except StreamLost as lost:
+                raise ConnectionResetError(str(lost)) from None
+
+
+class BuildSessions:
+    """The currently connected sessions, by client-chosen id."""
+
+    def __init__(self) -> None:
+        self._connected: Rendezvous[BuildSession] = Rendezvous()
+
+    async def serve(self, id: str, wire: ByteTransport, shared_key: str = "") -> None:
+        """Serve a session until the client closes it."""
+        link = Http2Connection(wire)
+        with self._connected.offer(id, BuildSession(GrpcClient(link), shared_key)):
+            await link.run()
+
+    async def get(self, id: str) -> BuildSession:
+        """Return a session, waiting briefly for it to connect. Raises Unavailable."""
+        try:
+            return await self._connected.get(id)
+        except TimeoutError:
+            raise Unavailable(f"the client's session {id!r} did not come: its files cannot be had") from None

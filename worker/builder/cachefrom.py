@@ -1,0 +1,50 @@
+"""Implements --cache-from: reuses layers of images whose history shows the same steps on the same base."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from worker.builder.build_state import Build, StageResult
+from worker.builder.reporter import StepReporter
+from worker.images.catalog import StoredImage
+from worker.images.config import HistoryEntry
+
+
+class _Candidate:
+    """An image that is matched step by step. `chains` and `history` cover the part above the base image."""
+
+    def __init__(self, chains: Sequence[str], history: Sequence[HistoryEntry]) -> None:
+        self._chains = list(chains)
+        self._history = list(history)
+
+    def match_step(self, text: str) -> str | None:
+        """Consume the next history entry and return its chain id, "" if it has no layer, or None if it does not match."""
+        if not self._history or self._history[0].created_by != text:
+            return None
+        if self._history.pop(0).empty_layer:
+            return ""
+        return self._chains.pop(0) if self._chains else None
+
+
+class CacheFromImages:
+    """Tracks the --cache-from images of one stage, dropping each at the first step that differs."""
+
+    def __init__(self) -> None:
+        self._candidates: list[_Candidate] = []
+
+    async def start(self, build: Build, base: StageResult, running: StepReporter) -> None:
+        for name in build.request.cache_from:
+            if image := await build.bases.try_resolve(name, running):
+                self._add_candidate(image, base)
+
+    def _add_candidate(self, image: StoredImage, base: StageResult) -> None:
+        below, steps = list(base.stack.base), base.image.history
+        same = [step.created_by for step in image.config.history[: len(steps)]] == [step.created_by for step in steps]
+        if not base.history and same and image.chains[: len(below)] == below:
+            self._candidates.append(_Candidate(image.chains[len(below) :], image.config.history[len(steps) :]))
+
+    def match_step(self, text: str) -> str | None:
+        """Advance by one step and return a matching image's chain id, "" if the step has no layer, or None if no image matches."""
+        answers = [(candidate, candidate.match_step(text)) for candidate in self._candidates]
+        self._candidates = [candidate for candidate, chain in answers if chain is not None]
+        return next((chain for _, chain in answers if chain is not None), None)

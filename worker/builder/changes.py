@@ -1,0 +1,50 @@
+"""Applies the `changes` of import and commit: Dockerfile instructions that affect only the image config."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+import msgspec
+
+from common.errors import InvalidArgument
+from common.model.container import ContainerConfig
+from worker.builder.dockerfile.lines import split_lines
+from worker.builder.dockerfile.parse import parse_line
+from worker.builder.stagestate import StageState
+
+_ALLOWED_KEYWORDS = (
+    "CMD", "ENTRYPOINT", "ENV", "EXPOSE", "HEALTHCHECK", "LABEL", "ONBUILD", "STOPSIGNAL", "USER", "VOLUME", "WORKDIR",
+)  # fmt: skip
+
+
+def apply_changes(config: ContainerConfig, changes: Iterable[str]) -> ContainerConfig:
+    """Return the config with instructions such as "ENV A=b" applied. Raises InvalidArgument naming the invalid one."""
+    state = StageState(config, {}, {}, "\\")
+    for text in changes:
+        directives, lines = split_lines(text)
+        for line in lines:
+            if line.keyword not in _ALLOWED_KEYWORDS:
+                raise InvalidArgument(
+                    f"{line.keyword} is not a valid change command; known are {', '.join(_ALLOWED_KEYWORDS)}"
+                )
+            try:
+                state.apply(parse_line(line, directives.escape))
+            except InvalidArgument as error:
+                raise InvalidArgument(f"the change {line.text!r}: {error.message}") from None
+    return state.config
+
+
+def merge_config(
+    container: ContainerConfig, changes: Sequence[str], override: ContainerConfig | None
+) -> ContainerConfig:
+    """Return the image config for `docker commit`: the container's config, then `override`, then `changes`."""
+    merged = container
+    if override is not None:
+        empty = ContainerConfig()
+        given = {
+            name: value
+            for name in override.__struct_fields__
+            if (value := getattr(override, name)) != getattr(empty, name)
+        }
+        merged = msgspec.structs.replace(container, **given)
+    return apply_changes(merged, changes)

@@ -1,0 +1,227 @@
+"""Runs a RUN command as an OCI bundle, directly under the OCI runtime, with container isolation but no monitor.
+
+The process does not outlive its build: cancellation kills it, and the next daemon start kills any left by a crash.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from asyncio.subprocess import PIPE, Process
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import lru_cache
+from pathlib import Path
+from signal import SIGKILL
+from typing import Any
+
+import msgspec
+
+from common.errors import ShoalError
+from common.fs.durable import write_file
+from common.ids import hex_id
+from common.model.container import HostConfig, Resources
+from common.settings import Settings
+from worker.engine.bundle.limits import oci_resources
+from worker.engine.bundle.mount_plan import system_mounts
+from worker.engine.bundle.userns import apply_user_namespace
+from worker.engine.spec.devices import oci_devices
+from worker.engine.spec.namespaces import has_private_cgroupns
+from worker.engine.spec.security import masked_paths, parse_security, read_only_paths
+from worker.engine.spec.ulimits import oci_rlimits
+from worker.engine.spec.validate import DEFAULT_SHM_SIZE
+from worker.host.userns import UserNamespace
+from worker.images.layout import remove_tree
+from worker.runtime import apparmor, capabilities, seccomp
+from worker.runtime.cgroups import Cgroup, cgroup_hierarchies
+from worker.runtime.cleanup import signal_process
+from worker.runtime.conmon import ConmonRuntime
+from worker.runtime.devnull import open_private_null
+from worker.runtime.process import chown_pipes
+from worker.runtime.start_errors import translate_start_error
+from worker.runtime.users import resolve_user
+
+_ID_PREFIX = "build-"
+_CHUNK_SIZE = 1 << 15
+_KILL_ATTEMPTS, _KILL_RETRY_DELAY = 500, 0.01
+
+OutputCallback = Callable[[int, bytes], None]
+
+
+class RunCommand(msgspec.Struct, frozen=True, kw_only=True):
+    """The process to run. `user` is "name[:group]", and `mounts` are in OCI format.
+
+    `network` is the path of the network namespace to join, or None for the host's.
+    """
+
+    args: list[str]
+    env: list[str]
+    cwd: str
+    user: str
+    hostname: str
+    host: HostConfig
+    mounts: list[dict[str, Any]]
+    network: str | None
+
+
+class CommandRunner:
+    def __init__(self, settings: Settings, runtime: ConmonRuntime) -> None:
+        self._settings = settings
+        self._runtime = runtime
+        self.users = UserNamespace(settings)
+        self._bundles = settings.state / "builds"  # in memory, because a command's environment may hold secrets
+
+    async def start_up(self) -> None:
+        """Remove the containers that a previous daemon left behind."""
+        self._bundles.mkdir(mode=0o700, exist_ok=True)
+        found = {path.name for path in self._runtime.oci.root.glob(f"{_ID_PREFIX}*")}
+        for mount in cgroup_hierarchies().mount_points():
+            group = mount / self._settings.cgroup_root.lstrip("/")
+            found |= {path.name for path in group.glob(f"{_ID_PREFIX}*")}
+        for id in found:
+            await self._remove(id)
+        if left := list(self._bundles.iterdir()):
+            await remove_tree(*left)
+
+    async def run(self, command: RunCommand, root: Path, output: OutputCallback) -> int:
+        """Run the command in the root file system `root` and return its exit code.
+
+        Raises StartFailed if it cannot be started. Cancellation removes the container.
+        """
+        id = _ID_PREFIX + hex_id()[:24]
+        bundle = self._bundles / id
+        bundle.mkdir(mode=0o700)
+        users = self.users if self.users.ids is not None else None
+        try:
+            spec = await self._oci_spec(command, root, id)
+            with apply_user_namespace(spec, bundle, self._settings, users):
+                write_file(bundle / "config.json", msgspec.json.encode(spec), durable=False)
+                async with self._runtime.oci.create_command() as program:
+                    return await self._run(program, id, bundle, output)
+        finally:
+            await asyncio.shield(remove_tree(bundle))
+
+    async def _run(self, program: Sequence[str], id: str, bundle: Path, output: OutputCallback) -> int:
+        oci, log = self._runtime.oci, bundle / "log"
+        with open_private_null() as empty:
+            process = await asyncio.create_subprocess_exec(
+                *program, *oci.global_args, f"--log={log}", "run", "--bundle", str(bundle), id,
+                stdin=empty, stdout=PIPE, stderr=PIPE, start_new_session=True,
+            )  # fmt: skip
+        if self.users.ids is not None:
+            chown_pipes(process.pid, self.users.ids)
+        try:
+            async with asyncio.TaskGroup() as group:
+                for stream, reader in ((1, process.stdout), (2, process.stderr)):
+                    group.create_task(_forward_output(reader, stream, output))
+            code = await process.wait()
+        except BaseException:
+            await asyncio.shield(self._abort(id, process))
+            raise
+        if code and (said := _read_runtime_error(log)):
+            raise translate_start_error(said)
+        return code
+
+    async def _abort(self, id: str, process: Process) -> None:
+        """Kill the runtime. The container is removed before waiting, because it holds the runtime's pipes open."""
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, SIGKILL)
+        await self._remove(id)
+        await process.wait()
+
+    async def _oci_spec(self, command: RunCommand, root: Path, id: str) -> dict[str, Any]:
+        host, security = command.host, parse_security(command.host)
+        identity = await asyncio.to_thread(resolve_user, root, command.user)
+        granted = capabilities.resolve_capabilities((), (), privileged=False)
+        sets = {"bounding": granted}
+        if identity.uid == 0:
+            sets |= {"permitted": granted, "effective": granted}
+        nodes, rules = oci_devices(host)
+        filtered = await self._runtime.seccomp.resolve(_seccomp_profile(tuple(granted)))
+        process: dict[str, Any] = {
+            "terminal": False,
+            "user": {"uid": identity.uid, "gid": identity.gid, "additionalGids": identity.additional},
+            "args": command.args,
+            "env": _with_home(command.env, identity.home),
+            "cwd": command.cwd,
+            "capabilities": sets,
+            "rlimits": oci_rlimits(host.ulimits),
+            "noNewPrivileges": False,
+        }
+        if security.apparmor:
+            await apparmor.ensure_profile_loaded(security.apparmor)
+            process["apparmorProfile"] = security.apparmor
+        return {
+            "ociVersion": "1.0.2",
+            "process": process,
+            "hostname": command.hostname,
+            "root": {"path": str(root), "readonly": False},
+            "mounts": [*system_mounts(host, None), *command.mounts],
+            "annotations": filtered.annotations,
+            "linux": {
+                "namespaces": _namespaces(command.network, self._settings),
+                "cgroupsPath": f"{self._settings.cgroup_root}/{id}",
+                "resources": {**oci_resources(host), "devices": rules},
+                "devices": nodes,
+                "maskedPaths": masked_paths(host, security),
+                "readonlyPaths": read_only_paths(host, security),
+                "sysctl": {} if command.network is None else _SYSCTLS,
+                "rootfsPropagation": "rprivate",
+                "seccomp": filtered.linux,
+            },
+        }
+
+    async def _remove(self, id: str) -> None:
+        """Kill a container's processes and remove whatever is left of it."""
+        cgroup = Cgroup(f"{self._settings.cgroup_root}/{id}")
+        cgroup.thaw()
+        with suppress(ShoalError):  # corrupt runtime state; cleaned up manually below
+            await self._runtime.oci.delete(id)
+        for _ in range(_KILL_ATTEMPTS):
+            for pid in cgroup.pids():
+                signal_process(pid, SIGKILL)
+            if cgroup.remove():
+                break
+            await asyncio.sleep(_KILL_RETRY_DELAY)
+        self._runtime.oci.remove_state_dir(id)
+
+
+_SYSCTLS = {"net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": "0 2147483647"}
+
+
+def _with_home(env: list[str], home: str) -> list[str]:
+    return env if any(text.startswith("HOME=") for text in env) else [*env, f"HOME={home}"]
+
+
+def _namespaces(network: str | None, settings: Settings) -> list[dict[str, str]]:
+    found = [{"type": kind} for kind in ("mount", "pid", "ipc", "uts")]
+    if network is not None:
+        found.append({"type": "network", "path": network})
+    return found + ([{"type": "cgroup"}] if has_private_cgroupns(HostConfig(), settings.default_cgroupns_mode) else [])
+
+
+@lru_cache(maxsize=4)
+def _seccomp_profile(granted: tuple[str, ...]) -> dict[str, Any]:
+    found = seccomp.resolve_profile(granted, None)
+    assert found is not None
+    return found
+
+
+def _read_runtime_error(log: Path) -> str:
+    """Return the error that the OCI runtime logged, if any."""
+    try:
+        return log.read_text(errors="replace").strip()
+    except FileNotFoundError:
+        return ""
+
+
+async def _forward_output(reader: asyncio.StreamReader | None, stream: int, output: OutputCallback) -> None:
+    assert reader is not None
+    while data := await reader.read(_CHUNK_SIZE):
+        output(stream, data)
+
+
+def build_host_config(resources: Resources, shm_size: int) -> HostConfig:
+    """Convert a build's resource limits to a container's HostConfig."""
+    given = {name: getattr(resources, name) for name in Resources.__struct_fields__}
+    return HostConfig(**given, shm_size=shm_size or DEFAULT_SHM_SIZE)

@@ -1,0 +1,201 @@
+"""Receives build contexts for the classic endpoint: an archive or a bare Dockerfile, uploaded or fetched, and named contexts."""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import AsyncIterator, Mapping
+from pathlib import Path
+
+from common.errors import InvalidArgument, Unsupported
+from common.fs.dockerignore import IgnoreMatcher, decode_dockerignore, parse_dockerignore
+from common.fs.gitsource import is_download_url, parse_git
+from common.fs.textfiles import decode_text
+from worker.builder.base import BuildClient, BuildContext
+from worker.builder.file_workers import HelperPool
+from worker.builder.gitclone import clone_source
+from worker.host.url_fetch import fetch_url
+from worker.images.tar.compression import detect_compression
+from worker.images.tar.tarformat import BLOCK_SIZE
+from worker.runtime.syscalls import open_in_root
+
+_CHUNK_SIZE = 1 << 18
+_MAX_FILE_SIZE = 4 << 20  # bytes, for a Dockerfile or .dockerignore
+IMAGE_SCHEME, DIRECTORY_SCHEME = "docker-image://", "folder:"
+
+
+async def receive_context(body: AsyncIterator[bytes], folder: Path, name: str, helpers: HelperPool, room: int) -> str:
+    """Unpack the context into the empty `folder` and return the Dockerfile's text. Raises InvalidArgument.
+
+    Clients apply .dockerignore themselves but always send it and the Dockerfile. If excluded, these two are removed here.
+    """
+    lone = await unpack_context(body, folder, helpers, room)
+    if lone is not None:
+        return lone
+    text = read_dockerfile(folder, name)
+    _drop_excluded(folder, name)
+    return text
+
+
+async def unpack_context(body: AsyncIterator[bytes], folder: Path, helpers: HelperPool, room: int) -> str | None:
+    """Unpack an archive into the empty `folder`. If the body is a bare Dockerfile, return its text. Raises InvalidArgument."""
+    start = b""
+    async for chunk in body:
+        start += chunk
+        if len(start) >= BLOCK_SIZE:
+            break
+    if not start:
+        raise InvalidArgument("the build context is empty: send a tar archive with a Dockerfile in it")
+    if not detect_compression(start) and not _is_tar(start):
+        return await _read_bare_dockerfile(start, body)
+    await helpers.run("unpack", prepend_bytes(start, body), folder=str(folder), max_bytes=room)
+    return None
+
+
+def read_dockerfile(folder: Path, name: str) -> str:
+    """Return the Dockerfile's text. Raises InvalidArgument if it is missing."""
+    data = _read_context_file(folder, name)
+    if data is None and name == "Dockerfile":
+        data = _read_context_file(folder, "dockerfile")
+    if data is None:
+        raise InvalidArgument(f"Cannot locate specified Dockerfile: {name}")
+    return _decode_text(data, name)
+
+
+async def split_leading_dockerfile(body: AsyncIterator[bytes], name: str) -> tuple[str, AsyncIterator[bytes]]:
+    """Return the text of the body's first record (common/protocol/context_transfer.py) and the rest of the body. Raises InvalidArgument."""
+    start = b""
+    async for chunk in body:
+        start += chunk
+        size = int.from_bytes(start[:4], "big")
+        if size > _MAX_FILE_SIZE:
+            raise InvalidArgument(f"{name} is larger than {_MAX_FILE_SIZE} bytes")
+        if len(start) >= 4 + size:
+            return _decode_text(start[4 : 4 + size], name), prepend_bytes(start[4 + size :], body)
+    raise InvalidArgument(f"the request ends before {name} does")
+
+
+def _decode_text(data: bytes, name: str) -> str:
+    try:
+        return decode_text(data, "replace")
+    except ValueError as error:
+        raise InvalidArgument(f"{name} cannot be read: {error}") from None
+
+
+def read_dockerignore(folder: Path, name: str = ".dockerignore") -> str | None:
+    """Return the text of a .dockerignore, or None if it is missing. Raises InvalidArgument."""
+    data = _read_context_file(folder, name)
+    return None if data is None else decode_dockerignore(data)
+
+
+def _is_tar(start: bytes) -> bool:
+    header = start[:BLOCK_SIZE]
+    if len(header) < BLOCK_SIZE or header.count(0) == BLOCK_SIZE:
+        return len(header) == BLOCK_SIZE
+    digits = header[148:156].strip(b" \0")
+    return digits.isdigit() and int(digits, 8) == sum(header) - sum(header[148:156]) + 8 * 32
+
+
+async def _read_bare_dockerfile(start: bytes, rest: AsyncIterator[bytes]) -> str:
+    data = start
+    async for chunk in rest:
+        data += chunk
+        if len(data) > _MAX_FILE_SIZE:
+            raise InvalidArgument("the build context is neither a tar archive nor a Dockerfile")
+    try:
+        return decode_text(data, "replace")
+    except ValueError:
+        raise InvalidArgument("the build context is neither a tar archive nor a Dockerfile") from None
+
+
+async def prepend_bytes(start: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    yield start
+    async for chunk in rest:
+        yield chunk
+
+
+def _read_context_file(folder: Path, name: str) -> bytes | None:
+    """Read a file, resolving links within the context. Return None if it is missing. Raises InvalidArgument."""
+    root = os.open(folder, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        file = open_in_root(root, name, os.O_RDONLY | os.O_NONBLOCK)
+    except OSError:
+        return None
+    finally:
+        os.close(root)
+    with os.fdopen(file, "rb") as opened:
+        try:
+            data = opened.read(_MAX_FILE_SIZE + 1)
+        except IsADirectoryError:
+            return None
+    if len(data) > _MAX_FILE_SIZE:
+        raise InvalidArgument(f"{name} is larger than {_MAX_FILE_SIZE} bytes")
+    return data
+
+
+def _drop_excluded(folder: Path, name: str) -> None:
+    lines = read_dockerignore(folder)
+    if lines is None:
+        return
+    ignore = IgnoreMatcher(parse_dockerignore(lines))
+    for path in (os.path.normpath(name), ".dockerignore"):
+        if (
+            ignore.excludes(path)
+            and not path.startswith(("/", ".."))
+            and (folder / path).resolve().is_relative_to(folder.resolve())
+        ):
+            (folder / path).unlink(missing_ok=True)
+
+
+async def fetch_remote(url: str) -> AsyncIterator[bytes]:
+    """Stream the archive or Dockerfile at an HTTP URL. Raises InvalidArgument."""
+    if not is_download_url(url):
+        raise InvalidArgument(
+            f"cannot build from {url!r}: give a folder, a git repository, or the http address of an archive"
+        )
+    async with fetch_url(url, f"failed to download remote context: {url}") as response:
+        async for chunk in response.content.iter_chunked(_CHUNK_SIZE):
+            yield chunk
+
+
+async def resolve_named_contexts(
+    given: Mapping[str, str], sent: Path, apart: Path, client: BuildClient, helpers: HelperPool, room: int
+) -> dict[str, BuildContext | str]:
+    """Resolve named contexts: images, directories of the uploaded archive, git repositories and remote archives.
+
+    `sent` is the unpacked archive. Directories in it that are named contexts move into the empty directory `apart`. Raises
+    InvalidArgument, Unsupported.
+    """
+    found: dict[str, BuildContext | str] = {}
+    for number, (name, source) in enumerate(given.items()):
+        place = apart / str(number)
+        if source.startswith(IMAGE_SCHEME):
+            found[name] = source.removeprefix(IMAGE_SCHEME)
+        elif source.startswith(DIRECTORY_SCHEME):
+            _move_top_level_dir(sent, source.removeprefix(DIRECTORY_SCHEME), place)
+            found[name] = BuildContext(folder=place)
+        elif repository := parse_git(source):
+            place.mkdir()
+            found[name] = BuildContext(folder=await clone_source(repository, place, client))
+        elif is_download_url(source):
+            place.mkdir()
+            if await unpack_context(fetch_remote(source), place, helpers, room) is not None:
+                raise InvalidArgument(f"the build context {name!r} at {source} is no tar archive")
+            found[name] = BuildContext(folder=place)
+        else:
+            raise Unsupported(
+                f"the build context {name!r} at {source!r} is not supported: give a folder, a git repository, the http address of an "
+                f"archive, or {IMAGE_SCHEME}NAME"
+            )
+    return found
+
+
+def _move_top_level_dir(sent: Path, name: str, place: Path) -> None:
+    """Move a directory out of the archive. Only top-level names are allowed, since a path could escape through a link."""
+    path = sent / name
+    try:
+        if "/" in name or name in ("", ".", "..") or not stat.S_ISDIR(path.lstat().st_mode):
+            raise FileNotFoundError
+        os.rename(path, place)
+    except FileNotFoundError:
+        raise InvalidArgument(f"the build context's archive has no folder {name!r} at its top") from None

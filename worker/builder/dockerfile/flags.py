@@ -1,0 +1,160 @@
+"""Parses and validates an instruction's flags, such as `--from=build`. Does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from common.errors import InvalidArgument
+from common.text.suggest import closest_match
+from worker.builder.dockerfile.instructions import RunMount
+from worker.builder.dockerfile.lines import split_words
+
+_ALIASES = {"src": "source", "dst": "target", "destination": "target", "ro": "readonly", "rw": "readwrite"}
+_COMMON_KEYS = {"type", "target", "readonly", "readwrite", "id"}
+_OWNERSHIP_KEYS = {"mode", "uid", "gid"}
+_KEYS_BY_MOUNT_TYPE = {
+    "bind": _COMMON_KEYS | {"source", "from"},
+    "cache": _COMMON_KEYS | _OWNERSHIP_KEYS | {"source", "from", "sharing"},
+    "tmpfs": _COMMON_KEYS | {"source", "from", "size"},
+    "secret": _COMMON_KEYS | _OWNERSHIP_KEYS | {"source", "required", "env"},
+    "ssh": _COMMON_KEYS | _OWNERSHIP_KEYS | {"required"},
+}
+_BOOLEAN_KEYS = ("readonly", "readwrite", "required")
+
+
+class InstructionFlags:
+    """Parses the flags at the start of `text`. `reject_unknown()` fails on any flag that was not consumed."""
+
+    def __init__(self, keyword: str, text: str, escape: str) -> None:
+        self._keyword = keyword
+        self._remaining: list[tuple[str, str | None]] = []
+        self._valid_names: list[str] = []
+        while text.startswith("--"):
+            word = split_words(text, escape)[0]
+            text = text[len(word) :].lstrip()
+            if word == "--":
+                break
+            name, equals, value = _unquote(word, escape)[2:].partition("=")
+            self._remaining.append((name.lower(), value if equals else None))
+        self.remainder = text
+
+    def pop_all(self, name: str) -> list[str]:
+        """Consume all values of a repeatable flag. Raises InvalidArgument if one has no value."""
+        self._valid_names.append(name)
+        found = [value for key, value in self._remaining if key == name]
+        self._remaining = [(key, value) for key, value in self._remaining if key != name]
+        if None in found:
+            raise InvalidArgument(f"missing a value on flag: --{name}")
+        return [value for value in found if value is not None]
+
+    def pop_value(self, name: str) -> str:
+        found = self.pop_all(name)
+        if len(found) > 1:
+            raise InvalidArgument(f"flag --{name} of {self._keyword} is given more than once")
+        return found[0] if found else ""
+
+    def pop_bool(self, name: str) -> bool | None:
+        """Consume a boolean flag. Return None if it is absent."""
+        self._remaining = [(key, "true" if key == name and value is None else value) for key, value in self._remaining]
+        text = self.pop_value(name).lower()
+        if text not in ("", "true", "false"):
+            raise InvalidArgument(f"expected boolean value for flag --{name}, got: {text}")
+        return None if not text else text == "true"
+
+    def reject_unknown(self) -> None:
+        if self._remaining:
+            name = self._remaining[0][0]
+            near = closest_match(name, self._valid_names)
+            hint = f" (did you mean --{near}?)" if near else ""
+            raise InvalidArgument(f"unknown flag: --{name} of {self._keyword}{hint}")
+
+
+def _unquote(word: str, escape: str) -> str:
+    """Remove quotes and escapes, leaving variables unexpanded."""
+    found, quote, position = "", "", 0
+    while position < len(word):
+        char = word[position]
+        position += 1
+        if char == escape and quote != "'" and word[position : position + 1] in ('"', "'", escape, " "):
+            found, position = found + word[position], position + 1
+        elif char == quote:
+            quote = ""
+        elif char in "\"'" and not quote:
+            quote = char
+        else:
+            found += char
+    return found
+
+
+def parse_run_mount(text: str) -> RunMount:
+    """Parse the value of one `--mount` flag. Raises InvalidArgument."""
+    given: dict[str, str | None] = {}
+    for field in _split_fields(text):
+        name, equals, value = field.partition("=")
+        name = _ALIASES.get(name.lower(), name.lower())
+        if not equals and name not in _BOOLEAN_KEYS:
+            raise InvalidArgument(f"invalid field '{field}' must be a key=value pair in --mount={text}")
+        given[name] = value if equals else None
+    kind = (given.get("type") or "bind").lower()
+    if kind not in _KEYS_BY_MOUNT_TYPE:
+        raise InvalidArgument(f"unsupported mount type {kind!r}: use bind, cache, tmpfs, secret or ssh")
+    if unknown := sorted(set(given) - _KEYS_BY_MOUNT_TYPE[kind]):
+        raise InvalidArgument(f"unexpected key '{unknown[0]}' for mount type '{kind}'")
+    return _validate_mount(kind, given, text)
+
+
+def _validate_mount(kind: str, given: Mapping[str, str | None], text: str) -> RunMount:
+    source, id = given.get("source") or "", given.get("id") or ""
+    if kind == "secret" and source and id:
+        raise InvalidArgument(f"a secret is named by its id or by its source, not by both, in --mount={text}")
+    mount = RunMount(
+        kind=kind,
+        source="" if kind == "secret" else source,
+        target=given.get("target") or "",
+        origin="" if kind == "tmpfs" else given.get("from") or "",
+        id=id or (source if kind == "secret" else ""),
+        read_only=_read_only(given),
+        sharing=(given.get("sharing") or "shared").lower(),
+        required=_parse_bool(given, "required"),
+        env=given.get("env"),
+        mode=given.get("mode") or "",
+        uid=given.get("uid") or "",
+        gid=given.get("gid") or "",
+        size=given.get("size") or "",
+    )
+    if mount.sharing not in ("shared", "private", "locked"):
+        raise InvalidArgument(f"unsupported sharing value {mount.sharing!r}: use shared, private or locked")
+    if "$" in mount.origin:
+        raise InvalidArgument("'from' doesn't support variable expansion, define alias stage instead")
+    if kind == "secret" and not (mount.id or mount.target):
+        raise InvalidArgument("a secret mount needs an id or a target")
+    return mount
+
+
+def _read_only(given: Mapping[str, str | None]) -> bool | None:
+    if "readonly" in given:
+        return _parse_bool(given, "readonly")
+    return not _parse_bool(given, "readwrite") if "readwrite" in given else None
+
+
+def _parse_bool(given: Mapping[str, str | None], name: str) -> bool:
+    if name not in given:
+        return False
+    text = (given[name] or "true").lower()
+    if text not in ("true", "1", "false", "0"):
+        raise InvalidArgument(f"invalid value for {name}: {text}")
+    return text in ("true", "1")
+
+
+def _split_fields(text: str) -> Sequence[str]:
+    """Split on commas outside double quotes."""
+    fields, field, quoted = [], "", False
+    for char in text:
+        if char == '"':
+            quoted = not quoted
+        elif char == "," and not quoted:
+            fields.append(field)
+            field = ""
+        else:
+            field += char
+    return [one.strip() for one in [*fields, field]]

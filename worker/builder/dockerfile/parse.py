@@ -1,0 +1,228 @@
+"""Parses a Dockerfile's logical lines into typed instructions. Does no I/O; errors name the line."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+from common.errors import InvalidArgument, Unsupported
+from common.notation.units import parse_duration
+from common.text.suggest import closest_match
+from worker.builder.dockerfile import instructions as ins
+from worker.builder.dockerfile.arguments import InstructionArgs
+from worker.builder.dockerfile.flags import parse_run_mount
+from worker.builder.dockerfile.instructions import Instruction
+from worker.builder.dockerfile.lines import Directives, LogicalLine, parse_error, split_lines
+
+_STAGE_NAME = re.compile(r"[a-z][a-z0-9-_.]*")
+_FORBIDDEN_TRIGGERS = ("ONBUILD", "FROM", "MAINTAINER")
+_HEALTHCHECK_DURATIONS = {
+    "interval": "interval",
+    "timeout": "timeout",
+    "start-period": "start_period",
+    "start-interval": "start_interval",
+}
+
+
+class Dockerfile(msgspec.Struct, frozen=True):
+    directives: Directives
+    instructions: list[Instruction]
+
+
+def parse_dockerfile(text: str) -> Dockerfile:
+    """Parse the text of a Dockerfile. Raises InvalidArgument, Unsupported."""
+    directives, lines = split_lines(text)
+    check_syntax_directive(directives.syntax)
+    parsed = [parse_line(line, directives.escape) for line in lines]
+    if not parsed:
+        what = "is a file with no instructions" if text else "cannot be empty"
+        raise InvalidArgument(f"the Dockerfile {what}: it begins with FROM")
+    return Dockerfile(directives, parsed)
+
+
+def is_builtin_frontend(frontend: str) -> bool:
+    """Return whether this is one of Docker's own Dockerfile frontends. Others are separate programs, which are not supported."""
+    name = frontend.partition("@")[0].removeprefix("docker.io/").partition(":")[0]
+    return name in ("docker/dockerfile", "docker/dockerfile-upstream")
+
+
+def check_syntax_directive(image: str) -> None:
+    if image and not is_builtin_frontend(image):
+        raise Unsupported(
+            f"the directive 'syntax={image}' is not supported: only docker/dockerfile is, which is built in"
+        )
+
+
+def parse_line(line: LogicalLine, escape: str) -> Instruction:
+    parser = _PARSERS.get(line.keyword)
+    if parser is None:
+        near = closest_match(line.keyword, _PARSERS)
+        raise parse_error(
+            line.number, f"unknown instruction: {line.keyword}" + (f" (did you mean {near}?)" if near else "")
+        )
+    try:
+        return parser(InstructionArgs(line, escape))
+    except Unsupported as error:
+        raise Unsupported(f"line {line.number} of the Dockerfile: {error.message}") from None
+    except InvalidArgument as error:
+        raise parse_error(line.number, error.message) from None
+
+
+def _parse_from(given: InstructionArgs) -> Instruction:
+    assert given.flags is not None
+    platform = given.flags.pop_value("platform")
+    given.flags.reject_unknown()
+    words = given.tokens()
+    if len(words) not in (1, 3) or (len(words) == 3 and words[1].lower() != "as"):
+        raise InvalidArgument("FROM requires either one argument, or three: FROM <source> [AS <name>]")
+    name = words[2].lower() if len(words) == 3 else ""
+    if name and not _STAGE_NAME.fullmatch(name):
+        raise InvalidArgument(
+            f"invalid name for build stage: {words[2]!r}, name can't start with a number or contain symbols"
+        )
+    return ins.From(image=words[0], name=name, platform=platform, **given.common_fields)
+
+
+def _parse_arg(given: InstructionArgs) -> Instruction:
+    given.require_text()
+    pairs = []
+    for word in given.tokens():
+        name, equals, value = word.partition("=")
+        if not name:
+            raise InvalidArgument("ARG names can not be blank")
+        pairs.append((name, value if equals else None))
+    return ins.Arg(pairs=tuple(pairs), **given.common_fields)
+
+
+def _parse_run(given: InstructionArgs) -> Instruction:
+    assert given.flags is not None
+    flags = given.flags
+    if (security := flags.pop_value("security")) not in ("", "sandbox"):
+        raise Unsupported(
+            f"RUN --security={security} is not supported: commands always run with a container's own rights"
+        )
+    if flags.pop_all("device"):
+        raise Unsupported("RUN --device is not supported: devices cannot be given to a build")
+    mounts = tuple(parse_run_mount(text) for text in flags.pop_all("mount"))
+    network = flags.pop_value("network")
+    if network not in ("", "default", "none", "host"):
+        raise InvalidArgument(f"invalid network mode {network!r} for RUN: use default, none or host")
+    flags.reject_unknown()
+    given.require_text()
+    return ins.Run(
+        command=given.command(), mounts=mounts, network=network, heredocs=given.line.heredocs, **given.common_fields
+    )
+
+
+def _parse_copy(given: InstructionArgs) -> Instruction:
+    assert given.flags is not None
+    flags, adds = given.flags, given.line.keyword == "ADD"
+    fields: dict[str, Any] = {
+        "owner": flags.pop_value("chown"),
+        "mode": flags.pop_value("chmod"),
+        "link": bool(flags.pop_bool("link")),
+        "exclude": tuple(flags.pop_all("exclude")),
+    }
+    if adds:
+        fields |= {"checksum": flags.pop_value("checksum"), "unpack": flags.pop_bool("unpack")}
+        fields |= {"keep_git": bool(flags.pop_bool("keep-git-dir"))}
+    else:
+        fields |= {"origin": flags.pop_value("from"), "parents": bool(flags.pop_bool("parents"))}
+        if "$" in str(fields["origin"]):
+            raise InvalidArgument("'--from' doesn't support variable expansion, define alias stage instead")
+    flags.reject_unknown()
+    exact = given.json_form()
+    words = given.tokens() if exact is None else exact
+    if len(words) < 2:
+        raise InvalidArgument(f"{given.line.keyword} requires at least two arguments: the sources and the destination")
+    return ins.Copy(
+        sources=tuple(words[:-1]), destination=words[-1], adds=adds,
+        heredocs=given.line.heredocs, **fields, **given.common_fields,
+    )  # fmt: skip
+
+
+def _parse_healthcheck(given: InstructionArgs) -> Instruction:
+    assert given.flags is not None
+    times: dict[str, Any] = {
+        _HEALTHCHECK_DURATIONS[name]: _parse_duration_flag(given.flags.pop_value(name), name)
+        for name in _HEALTHCHECK_DURATIONS
+    }
+    retries = given.flags.pop_value("retries") or "0"
+    if not retries.isdigit():
+        raise InvalidArgument(f"--retries: {retries!r} is no number")
+    given.flags.reject_unknown()
+    kind, _, given.text = given.require_text().partition(" ")
+    given.text = given.text.strip()
+    if kind.upper() == "NONE":
+        if given.text:
+            raise InvalidArgument("HEALTHCHECK NONE takes no arguments")
+        return ins.Healthcheck(command=None, **given.common_fields)
+    if kind.upper() != "CMD":
+        raise InvalidArgument(f"unknown type {kind!r} in HEALTHCHECK (try CMD)")
+    if not given.text:
+        raise InvalidArgument("missing command after HEALTHCHECK CMD")
+    return ins.Healthcheck(command=given.command(), retries=int(retries), **times, **given.common_fields)
+
+
+def _parse_duration_flag(text: str, name: str) -> int:
+    try:
+        nanoseconds = parse_duration(text) if text else 0
+    except ValueError:
+        nanoseconds = -1
+    if nanoseconds < 0 or 0 < nanoseconds < 1_000_000:
+        raise InvalidArgument(f"--{name}: {text!r} is no duration of at least 1ms: write it as 30s or 1m30s")
+    return nanoseconds
+
+
+def _parse_onbuild(given: InstructionArgs) -> Instruction:
+    keyword, _, rest = given.require_text().partition(" ")
+    if keyword.upper() in _FORBIDDEN_TRIGGERS:
+        raise InvalidArgument(f"{keyword.upper()} isn't allowed as an ONBUILD trigger")
+    known = keyword.upper() in _PARSERS  # the builder that runs the trigger may support other keywords
+    line = msgspec.structs.replace(given.line, keyword=keyword.upper() if known else keyword, rest=rest.strip())
+    if known:
+        parse_line(line, given.escape)
+    return ins.OnBuild(
+        trigger="\n".join([line.text, *(doc.data + doc.name for doc in line.heredocs)]), **given.common_fields
+    )
+
+
+def _parse_shell(given: InstructionArgs) -> Instruction:
+    words = given.json_form()
+    if not words:
+        raise InvalidArgument("SHELL requires the arguments to be in JSON form")
+    return ins.Shell(words=tuple(words), **given.common_fields)
+
+
+def _parse_volume(given: InstructionArgs) -> Instruction:
+    given.require_text()
+    words = given.json_form()
+    paths = given.tokens() if words is None else words
+    if not paths or not all(paths):
+        raise InvalidArgument("VOLUME specified can not be an empty string")
+    return ins.Volume(paths=tuple(paths), **given.common_fields)
+
+
+_PARSERS: dict[str, Callable[[InstructionArgs], Instruction]] = {
+    "FROM": _parse_from,
+    "ARG": _parse_arg,
+    "RUN": _parse_run,
+    "COPY": _parse_copy,
+    "ADD": _parse_copy,
+    "ENV": lambda given: ins.Env(pairs=given.pairs(), **given.common_fields),
+    "LABEL": lambda given: ins.Label(pairs=given.pairs(), **given.common_fields),
+    "WORKDIR": lambda given: ins.Workdir(path=given.require_text("exactly one argument"), **given.common_fields),
+    "USER": lambda given: ins.User(user=given.require_one_word(), **given.common_fields),
+    "SHELL": _parse_shell,
+    "CMD": lambda given: ins.Cmd(command=given.command(), **given.common_fields),
+    "ENTRYPOINT": lambda given: ins.Entrypoint(command=given.command(), **given.common_fields),
+    "EXPOSE": lambda given: ins.Expose(ports=given.require_text(), **given.common_fields),
+    "VOLUME": _parse_volume,
+    "STOPSIGNAL": lambda given: ins.StopSignal(signal=given.require_one_word(), **given.common_fields),
+    "HEALTHCHECK": _parse_healthcheck,
+    "ONBUILD": _parse_onbuild,
+    "MAINTAINER": lambda given: ins.Maintainer(name=given.require_text("exactly one argument"), **given.common_fields),
+}

@@ -1,0 +1,61 @@
+"""Downloads and verifies the URL sources of ADD. The files last only as long as the build."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import posixpath
+from email.utils import parsedate_to_datetime
+from pathlib import Path
+from urllib.parse import unquote, urlsplit
+
+from aiohttp import ClientResponse
+
+from common.errors import InvalidArgument
+from worker.builder.reporter import StepReporter
+from worker.host.url_fetch import fetch_url
+from worker.images.distribution.progress import progress_message
+from worker.images.layout import translate_disk_full
+
+_CHUNK_SIZE = 1 << 18
+
+
+def is_url(text: str) -> bool:
+    return text.startswith(("http://", "https://"))
+
+
+async def download(url: str, folder: Path, checksum: str, running: StepReporter) -> str:
+    """Fetch `url` into the empty `folder` and return the file name. Raises InvalidArgument on failure or a checksum mismatch."""
+    name = posixpath.basename(unquote(urlsplit(url).path)) or "index"
+    if name in (".", "..") or "\0" in name:
+        raise InvalidArgument(f"cannot determine filename for url: {url}")
+    if checksum and not checksum.startswith("sha256:"):
+        raise InvalidArgument(f"the checksum {checksum!r} is not supported: give it as sha256:<hex>")
+    path = folder / name
+    async with fetch_url(url, f"fetching {url} failed") as response:
+        found = await _write_body(response, path, running)
+        _set_mtime(response, path)
+    if checksum and found != checksum:
+        raise InvalidArgument(f"digest mismatch for {url}: it is {found}, not {checksum}")
+    return name
+
+
+async def _write_body(response: ClientResponse, path: Path, running: StepReporter) -> str:
+    digest, size, total = hashlib.sha256(), 0, response.content_length or 0
+    with translate_disk_full("the download"), path.open("xb") as file:
+        path.chmod(0o600)
+        async for chunk in response.content.iter_chunked(_CHUNK_SIZE):
+            file.write(chunk)
+            digest.update(chunk)
+            size += len(chunk)
+            running.report_transfer(progress_message("Downloading", path.name, size, total))
+    return "sha256:" + digest.hexdigest()
+
+
+def _set_mtime(response: ClientResponse, path: Path) -> None:
+    """Set the mtime from Last-Modified, or to the epoch if the header is missing, so that it is reproducible."""
+    try:
+        moment = parsedate_to_datetime(response.headers["Last-Modified"]).timestamp()
+    except (KeyError, ValueError):
+        moment = 0.0
+    os.utime(path, (moment, moment))

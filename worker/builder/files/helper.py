@@ -1,0 +1,158 @@
+"""Performs a build's file operations in a child process: `python -m worker.builder.files.helper '{"parent": pid}'`.
+
+It reads one job per line from stdin and writes one response per line to stdout, in the format of worker/images/child.py. It exits
+at the end of its input and dies with the daemon. The "unpack" and "mirror" jobs are followed by frames, each a 4-byte length and
+the data; an empty frame ends them.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import stat
+import sys
+from collections import deque
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from posixpath import normpath
+from typing import Any, BinaryIO
+
+from common.errors import ShoalError
+from common.fs.dockerignore import IgnoreMatcher
+from worker.builder.files import copying, mirror, selection, stubs, targets
+from worker.images.child import error_response
+from worker.images.diff import disk_usage
+from worker.images.layer_io import pack_layer, read_magic
+from worker.images.tar.compression import decompress
+from worker.images.tar.extractor import ExtractOptions, TarExtractor
+from worker.images.tar.packer import TarPacker, assemble_archive
+from worker.images.tar.tarformat import HARD_LINK, TarEntry
+from worker.images.tar.tarread import TarSource, read_entries
+from worker.runtime.syscalls import die_with_parent
+
+Job = dict[str, Any]
+_DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+
+
+def _unpack(job: Job, chunks: Iterator[bytes]) -> None:
+    root = os.open(job["folder"], _DIR_FLAGS)
+    try:
+        with TarExtractor(root, ExtractOptions(whiteouts=False, max_bytes=job["max_bytes"])) as applier:
+            entries = read_entries(TarSource(decompress(read_magic(chunks), chunks)))
+            applier.extract_entries((_confine_entry(entry), data) for entry, data in entries)
+            applier.finish()
+    finally:
+        os.close(root)
+
+
+def _confine_entry(entry: TarEntry) -> TarEntry:
+    """Confine an entry to the context. Some clients name files relative to a subdirectory, so "../a" means the context's "a"."""
+    link = _confine_path(entry.link) if entry.type == HARD_LINK else entry.link
+    return entry._replace(name=_confine_path(entry.name), link=link)
+
+
+def _confine_path(name: str) -> str:
+    return normpath("/" + name).lstrip("/") if ".." in name else name
+
+
+def _read_frames(stdin: BinaryIO) -> Iterator[bytes]:
+    while size := int.from_bytes(stdin.read(4), "big"):
+        yield stdin.read(size)
+
+
+def _pack(job: Job) -> Job:
+    folder = os.open(job["upper"], _DIR_FLAGS)
+    try:
+        diff_id, digest, size = pack_layer(
+            assemble_archive(TarPacker(whiteouts=True).pack_tree(folder, "")), Path(job["blob"])
+        )
+    finally:
+        os.close(folder)
+    return {"diff_id": diff_id, "digest": digest, "blob_size": size, "size": disk_usage(Path(job["upper"]))}
+
+
+def _merge(job: Job) -> None:
+    """Apply the overlay upper directories job["uppers"], lowest first, to job["root"], which shows their base."""
+    root = os.open(job["root"], _DIR_FLAGS)
+    try:
+        for upper in job["uppers"]:
+            folder = os.open(upper, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            try:
+                with TarExtractor(root, ExtractOptions(removing=True)) as applier:
+                    applier.extract(
+                        TarSource(assemble_archive(TarPacker(whiteouts=True, sparse=True).pack_tree(folder, "")))
+                    )
+            finally:
+                os.close(folder)
+    finally:
+        os.close(root)
+
+
+def apply_dockerignore(job: dict[str, Any]) -> None:
+    """Remove the files under job["root"] that the .dockerignore lines job["patterns"] exclude."""
+    ignore = IgnoreMatcher(job["patterns"])
+    folder = os.open(job["root"], os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        _remove_excluded(folder, "", ignore)
+    finally:
+        os.close(folder)
+
+
+def _remove_excluded(folder: int, path: str, ignore: IgnoreMatcher) -> None:
+    for base in os.listdir(folder):
+        inside = f"{path}/{base}" if path else base
+        is_folder = stat.S_ISDIR(os.stat(base, dir_fd=folder, follow_symlinks=False).st_mode)
+        excluded = ignore.excludes(inside)
+        if not is_folder:
+            if excluded:
+                os.unlink(base, dir_fd=folder)
+            continue
+        child = os.open(base, _DIR_FLAGS, dir_fd=folder)
+        try:
+            _remove_excluded(child, inside, ignore)
+            if excluded and not os.listdir(child):
+                os.rmdir(base, dir_fd=folder)
+        finally:
+            os.close(child)
+
+
+_JOBS: dict[str, Callable[[Job], Any]] = {
+    "digest": selection.digest_sources,
+    "copy": copying.copy_sources,
+    "folder": targets.create_workdir,
+    "leave_out": apply_dockerignore,
+    "stubs": stubs.create_mount_points,
+    "unstub": stubs.remove_mount_points,
+    "pack": _pack,
+    "merge": _merge,
+    "usage": lambda job: disk_usage(Path(job["folder"])),
+    "mirrored": mirror.size,
+}
+_STREAMING_JOBS: dict[str, Callable[[Job, Iterator[bytes]], Any]] = {"unpack": _unpack, "mirror": mirror.update}
+
+
+def _run_job(job: Job, stdin: BinaryIO) -> Job:
+    fed = _STREAMING_JOBS.get(job["do"])
+    chunks = _read_frames(stdin) if fed else iter(())
+    try:
+        return {"ok": fed(job, chunks) if fed else _JOBS[job["do"]](job)}
+    except (ShoalError, OSError) as error:
+        return error_response(error)
+    finally:
+        deque(chunks, maxlen=0)  # drain the remaining input of a failed job
+
+
+def main() -> int:
+    die_with_parent(signal.SIGKILL)
+    if os.getppid() != json.loads(sys.argv[1])["parent"]:
+        return 1  # the daemon died before the parent-death signal was set
+    os.umask(0)
+    stdin = sys.stdin.buffer
+    while line := stdin.readline():
+        os.write(1, json.dumps(_run_job(json.loads(line), stdin)).encode() + b"\n")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,223 @@
+"""Updates the mirror of a client's directory from a transfer (common/protocol/context_transfer.py). Runs in helper processes.
+
+    files/   the client's files
+    items    the client's description of each file
+    state    the digest of that listing, and what is needed to handle the same listing again
+
+An unchanged directory costs one hash of its listing. In a changed one, unchanged files need no system calls, because `items`
+describes `files` and nothing else writes there. `state` is removed before the first change and written after the last. A mirror
+without it is rebuilt from scratch, so an interrupted update is never trusted.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import marshal
+import os
+import struct
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack
+from itertools import islice
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from common.errors import InvalidArgument, TooLarge
+from common.protocol.context_transfer import CHUNK_HEADER, MAX_LISTING, is_timestamp_reliable
+from worker.builder.files.file_metadata import FileMetadata, read_listing
+from worker.builder.files.mirror_writer import ContentWriter, finalize_tree, update_tree
+from worker.images.diff import disk_usage
+from worker.images.tar.tarread import TarSource
+
+# Mtimes before 2000 are synthetic: Nix and reproducible archives give all files the same one.
+_MIN_REAL_MTIME = 946_684_800 * 10**9
+_MAX_RECHECKED, _MAX_RECHECK_SIZE = 1000, 256 << 10  # limits of `_possibly_replaced`: files, bytes each
+
+FilesByNumber = dict[int, FileMetadata]
+
+
+class _MirrorState(NamedTuple):
+    """The contents of the state file. `identity` changes whenever the files do.
+
+    `doubted` are files that could change without a change in their metadata. `on_top` is `_possibly_replaced` for the root
+    directory.
+    """
+
+    listing: bytes = b""
+    identity: str = ""
+    size: int = 0
+    doubted: FilesByNumber = {}
+    on_top: FilesByNumber = {}
+
+
+class _UpdatePlan(NamedTuple):
+    """The files to write (`new`) and to compare (`again`). `before` and `after` are None if the listing is unchanged."""
+
+    new: FilesByNumber
+    again: FilesByNumber
+    before: dict[str, FileMetadata] | None = None
+    after: dict[bytes, FileMetadata] | None = None
+
+
+def update(job: dict[str, Any], chunks: Iterator[bytes]) -> dict[str, Any]:
+    """Update the mirror in job["folder"] and return {"files", "identity"}.
+
+    If the transfer lacks needed contents, change nothing and return {"wanted": file numbers}. job["now"] is a time in nanoseconds
+    from before any content was requested.
+    """
+    folder, source, now = Path(job["folder"]), TarSource(chunks), job["now"]
+    listing, offered = _read_record(source), _unpack_numbers(_read_record(source))
+    digest, state = hashlib.sha256(job["client"].encode() + listing).digest(), _load_state(folder)
+    if digest == state.listing:
+        plan = _UpdatePlan({}, state.doubted | state.on_top)
+    else:
+        known = _load_items(folder) if state.listing else {}
+        plan = _plan_update(known, read_listing(listing, job["client"], known), state)
+    wanted = plan.new.keys() | plan.again.keys()
+    if not wanted <= offered:
+        return {"wanted": sorted(wanted)}
+    if wanted or plan.after is not None:
+        try:
+            state = _apply_plan(folder, plan, state, _read_chunks(source, offered), now)._replace(listing=digest)
+            _save_state(folder, state)
+        except BaseException:
+            _clear(folder)  # now useless, and it may be what filled the disk
+            raise
+    return {"files": str(folder / "files"), "identity": state.identity}
+
+
+def size(job: dict[str, Any]) -> int:
+    """Return the size in bytes of the mirror in job["folder"]."""
+    folder = Path(job["folder"])
+    return _load_state(folder).size or disk_usage(folder)
+
+
+def _plan_update(
+    known: Mapping[bytes, FileMetadata], after: dict[bytes, FileMetadata], state: _MirrorState
+) -> _UpdatePlan:
+    before = {item.path: item for item in known.values()}
+    doubted = {item.path for item in state.doubted.values()}
+    changed, new, same = {""}, {}, {}
+    for number, item in enumerate(after.values()):
+        if before.get(item.path) != item:
+            changed.add(item.path)
+            if item.has_content:
+                new[number] = item
+        elif item.has_content and not item.stamp:
+            same[number] = item
+    again = {number: item for number, item in same.items() if item.path in doubted}
+    return _UpdatePlan(new, again | _possibly_replaced(same, changed), before, after)
+
+
+def _possibly_replaced(files: FilesByNumber, folders: set[str]) -> FilesByNumber:
+    """Return the small files directly in these directories, which may have been replaced unnoticed.
+
+    If a file is replaced by one with the same size and mtime, BuildKit clients reveal that only through the parent's mtime, and
+    they report nothing about the root directory. Files from one checkout or archive often share an mtime.
+    """
+    small = (
+        one for one in files.items() if one[1].size <= _MAX_RECHECK_SIZE and one[1].path.rpartition("/")[0] in folders
+    )
+    return dict(islice(small, _MAX_RECHECKED))
+
+
+def _apply_plan(
+    folder: Path, plan: _UpdatePlan, state: _MirrorState, pieces: Iterator[tuple[int, bytes]], now: int
+) -> _MirrorState:
+    (folder / "state").unlink(missing_ok=True)
+    if not state.listing:
+        _clear(folder)
+        (folder / "files").mkdir(mode=0o755)
+    with ExitStack() as stack:
+        root = os.open(folder / "files", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        stack.callback(os.close, root)
+        contents = stack.enter_context(ContentWriter(root, plan.new, plan.again))
+        if plan.before is None or plan.after is None:
+            contents.write_chunks(pieces)
+        else:
+            update_tree(root, plan.before, plan.after.values())
+            contents.write_chunks(pieces)
+            finalize_tree(root, plan.after.values())
+            state = _save_items(folder, plan.after)
+    fetched = (plan.new | plan.again).items()
+    doubted = {
+        number: item
+        for number, item in fetched
+        if number in contents.size_mismatches or _has_unreliable_metadata(item, now)
+    }
+    identity = state.identity if state.identity and not contents.content_changed else os.urandom(16).hex()
+    return state._replace(identity=identity, doubted=doubted)
+
+
+def _save_items(folder: Path, items: dict[bytes, FileMetadata]) -> _MirrorState:
+    (folder / "items").write_bytes(marshal.dumps(_to_tuples(items)))
+    files = {number: item for number, item in enumerate(items.values()) if item.has_content}
+    unstamped = {number: item for number, item in files.items() if not item.stamp}
+    return _MirrorState(size=sum(item.size for item in files.values()), on_top=_possibly_replaced(unstamped, {""}))
+
+
+def _has_unreliable_metadata(item: FileMetadata, now: int) -> bool:
+    """Return whether the file could change without a change in its metadata. `now` is from before its content was read."""
+    return not item.stamp and (item.mtime < _MIN_REAL_MTIME or not is_timestamp_reliable(item.mtime, now))
+
+
+def _clear(folder: Path) -> None:
+    for name in ("state", "items"):
+        (folder / name).unlink(missing_ok=True)
+    if (folder / "files").exists():
+        from shutil import rmtree  # rarely needed and slow to import
+
+        rmtree(folder / "files")
+
+
+def _read_exactly(source: TarSource, count: int) -> bytes:
+    if count > MAX_LISTING:
+        raise TooLarge("the build context has too many files: leave some out by a .dockerignore")
+    data = source.read(count)
+    if len(data) < count:
+        raise InvalidArgument("the client ended the transfer of its files before they were complete")
+    return data
+
+
+def _read_record(source: TarSource) -> bytes:
+    return _read_exactly(source, int.from_bytes(_read_exactly(source, 4), "big"))
+
+
+def _unpack_numbers(data: bytes) -> set[int]:
+    return set(struct.unpack_from(f">{len(data) // 4}I", data))
+
+
+def _read_chunks(source: TarSource, numbers: set[int]) -> Iterator[tuple[int, bytes]]:
+    """Yield (file number, data) until all these files are complete."""
+    left = set(numbers)
+    while left:
+        number, length = CHUNK_HEADER.unpack(_read_exactly(source, CHUNK_HEADER.size))
+        if number not in left:
+            raise InvalidArgument("the client sent the content of a file that it was not asked for")
+        if not length:
+            left.remove(number)
+        yield number, _read_exactly(source, length) if length else b""
+
+
+def _to_tuples(items: Mapping[Any, FileMetadata]) -> dict[Any, tuple[Any, ...]]:
+    """Convert to plain tuples for marshal, which loads much faster than parsing the descriptions."""
+    return {key: tuple(item) for key, item in items.items()}
+
+
+def _from_tuples(plain: dict[Any, tuple[Any, ...]]) -> dict[Any, FileMetadata]:
+    return dict(zip(plain, map(FileMetadata._make, plain.values()), strict=True))
+
+
+def _load_items(folder: Path) -> dict[bytes, FileMetadata]:
+    return _from_tuples(marshal.loads((folder / "items").read_bytes()))
+
+
+def _load_state(folder: Path) -> _MirrorState:
+    try:
+        listing, identity, size, doubted, on_top = marshal.loads((folder / "state").read_bytes())
+        return _MirrorState(listing, identity, size, _from_tuples(doubted), _from_tuples(on_top))
+    except (FileNotFoundError, EOFError, ValueError, TypeError):  # missing or truncated
+        return _MirrorState()
+
+
+def _save_state(folder: Path, state: _MirrorState) -> None:
+    (folder / "state").write_bytes(marshal.dumps((*state[:3], _to_tuples(state.doubted), _to_tuples(state.on_top))))

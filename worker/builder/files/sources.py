@@ -1,0 +1,176 @@
+"""Resolves the paths and patterns of COPY, ADD and bind mounts to tree entries. Runs in helper processes.
+
+Names are resolved as if the directory were "/", so neither ".." nor a symbolic link can escape it. The same entries are used for
+copying and for the cache key.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from collections.abc import Callable, Iterator, Sequence
+from functools import cache
+from typing import NamedTuple
+
+from common.errors import InvalidArgument, NotFound
+from common.fs.dockerignore import IgnoreMatcher, compile_patterns
+from worker.images.tar.packer import entry_from_stat, read_file_content
+from worker.images.tar.tarformat import HARD_LINK, TarEntry
+from worker.images.tar.tarread import DataReader
+from worker.runtime.syscalls import open_in_root
+
+_DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
+
+
+class SourcePath(NamedTuple):
+    """A path to copy, as it was named (a final link is followed), and whether it is a directory."""
+
+    path: str
+    folder: bool
+
+
+def find_sources(root: int, pattern: str, *, deep: bool = False) -> list[SourcePath]:
+    """Return the paths that match. A glob may match nothing, but a missing literal path raises NotFound.
+
+    With `deep`, "**" matches any number of directories.
+    """
+    path = "/".join(_normalize_parts(pattern))
+    if not re.search(r"[*?\[\\]", path):
+        return [_stat_source(root, path, pattern)]
+    found = dict.fromkeys(_glob(root, "", path.split("/"), deep=deep))
+    return [_stat_source(root, one, pattern) for one in found]
+
+
+def _normalize_parts(path: str) -> list[str]:
+    """Split a path into normalized components. ".." stops at the root."""
+    parts: list[str] = []
+    for part in path.split("/"):
+        if part == "..":
+            parts = parts[:-1]
+        elif part not in ("", "."):
+            parts.append(part)
+    return parts
+
+
+def _stat_source(root: int, path: str, shown: str) -> SourcePath:
+    try:
+        file = open_in_root(root, path or ".", os.O_PATH)
+    except (FileNotFoundError, NotADirectoryError):
+        raise NotFound(
+            f"{shown!r}: not found: it is neither in the build context's folder nor in the stage it is taken from"
+        ) from None
+    try:
+        return SourcePath(path, stat.S_ISDIR(os.fstat(file).st_mode))
+    finally:
+        os.close(file)
+
+
+def _glob(root: int, above: str, parts: Sequence[str], *, deep: bool) -> Iterator[str]:
+    try:
+        folder = open_in_root(root, above or ".", _DIR_FLAGS)
+    except (FileNotFoundError, NotADirectoryError):
+        return
+    any_depth = deep and parts[0] == "**" and len(parts) > 1
+    try:
+        with os.scandir(folder) as found:
+            names = sorted(one.name for one in found if not (any_depth and one.is_symlink()))
+    finally:
+        os.close(folder)
+    if any_depth:
+        yield from _glob(root, above, parts[1:], deep=deep)
+    for name in filter(_compile_matcher(parts[0]), names):
+        path = f"{above}/{name}" if above else name
+        if len(parts) == 1:
+            yield path
+        else:
+            yield from _glob(root, path, parts if any_depth else parts[1:], deep=deep)
+
+
+@cache
+def _compile_matcher(pattern: str) -> Callable[[str], Sequence[int]]:
+    return compile_patterns([pattern])
+
+
+class SourceTree:
+    """Walks `source` and yields tar entries prefixed with `name`. `excluded` matches paths relative to the source."""
+
+    def __init__(self, root: int, source: SourcePath, name: str, excluded: IgnoreMatcher | None = None) -> None:
+        self._root = root
+        self._source = source
+        self._name = name.strip("/")
+        self._excluded = excluded
+        self._hard_links: dict[tuple[int, int], str] = {}
+
+    def entries(self, *, top: bool = True) -> Iterator[tuple[TarEntry, DataReader]]:
+        """Yield entries sorted by name, parents first. Without `top`, the source directory's own entry is omitted."""
+        if not self._source.folder:
+            yield from self._walk_file()
+            return
+        folder = open_in_root(self._root, self._source.path or ".", _DIR_FLAGS)
+        try:
+            if top:
+                yield entry_from_stat(os.fstat(folder), self._name, folder, ""), _no_data
+            yield from self._walk_children(folder, "")
+        finally:
+            os.close(folder)
+
+    def _walk_file(self) -> Iterator[tuple[TarEntry, DataReader]]:
+        if self._excluded and self._excluded.excludes(self._source.path.rpartition("/")[2]):
+            return
+        file = open_in_root(self._root, self._source.path, os.O_RDONLY | os.O_NONBLOCK)
+        try:
+            status = os.fstat(file)
+            if not stat.S_ISREG(status.st_mode):
+                raise InvalidArgument(f"{self._source.path!r} is neither a file nor a folder: it cannot be copied")
+            yield entry_from_stat(status, self._name, file, ""), _reader(file, status.st_size)
+        finally:
+            os.close(file)
+
+    def _walk_children(self, folder: int, path: str) -> Iterator[tuple[TarEntry, DataReader]]:
+        for base in sorted(os.listdir(folder)):
+            inside = f"{path}/{base}" if path else base
+            if self._excluded and self._excluded.excludes(inside):
+                continue
+            status = os.stat(base, dir_fd=folder, follow_symlinks=False)
+            name = f"{self._name}/{inside}" if self._name else inside
+            if stat.S_ISDIR(status.st_mode):
+                yield from self._walk_directory(folder, base, name, inside)
+            elif not stat.S_ISSOCK(status.st_mode):
+                yield from self._walk_leaf(folder, base, name, status)
+
+    def _walk_directory(self, parent: int, base: str, name: str, inside: str) -> Iterator[tuple[TarEntry, DataReader]]:
+        folder = os.open(base, _DIR_FLAGS | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
+        try:
+            yield entry_from_stat(os.fstat(folder), name, folder, ""), _no_data
+            yield from self._walk_children(folder, inside)
+        finally:
+            os.close(folder)
+
+    def _walk_leaf(
+        self, parent: int, base: str, name: str, status: os.stat_result
+    ) -> Iterator[tuple[TarEntry, DataReader]]:
+        key = (status.st_dev, status.st_ino)
+        if status.st_nlink > 1 and key in self._hard_links:
+            yield TarEntry(name, HARD_LINK, stat.S_IMODE(status.st_mode), link=self._hard_links[key]), _no_data
+            return
+        if status.st_nlink > 1:
+            self._hard_links[key] = name
+        if not stat.S_ISREG(status.st_mode):
+            link = os.readlink(base, dir_fd=parent) if stat.S_ISLNK(status.st_mode) else ""
+            yield entry_from_stat(status, name, -1, link), _no_data
+            return
+        file = os.open(base, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK, dir_fd=parent)
+        try:
+            status = os.fstat(file)
+            yield entry_from_stat(status, name, file, ""), _reader(file, status.st_size)
+        finally:
+            os.close(file)
+
+
+def _no_data() -> Iterator[memoryview]:
+    return iter(())
+
+
+def _reader(file: int, size: int) -> DataReader:
+    return lambda: map(memoryview, read_file_content(file, size))

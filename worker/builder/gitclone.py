@@ -1,0 +1,174 @@
+"""Fetches a build context or an ADD source by running `git`, without using any of this host's keys."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from asyncio.subprocess import DEVNULL, PIPE
+from base64 import b64encode
+from collections.abc import Mapping
+from contextlib import AsyncExitStack
+from pathlib import Path
+from urllib.parse import unquote, urlsplit
+
+from common.errors import InvalidArgument, Unsupported
+from common.fs.gitsource import (
+    GIT_MISSING,
+    GitSource,
+    check_commit,
+    context_directory,
+    fetch_commands,
+    isolated_git_environment,
+    ls_remote_command,
+    uses_ssh,
+)
+from worker.builder.base import BuildClient, StaticBuildClient
+from worker.builder.sshmount import serve_ssh_agent
+from worker.images.layout import remove_tree
+
+_COMMAND_TIMEOUT = 600  # seconds
+_LIST_REFS_TIMEOUT = 60  # seconds for the server to list its refs
+_SSH_AGENT_ID = "default"
+_HTTP_SCHEMES = ("http", "https")
+# Host keys cannot be known here, so naming a repository implies trusting the network path to it.
+_SSH_COMMAND = (
+    "ssh -F /dev/null -o IdentityFile=none -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o BatchMode=yes"
+)
+ANONYMOUS_CLIENT = StaticBuildClient()
+
+
+async def clone_source(source: GitSource, into: Path, client: BuildClient = ANONYMOUS_CLIENT) -> Path:
+    """Clone into the empty directory `into` with the client's credentials, and return the source's subdirectory.
+
+    Raises InvalidArgument, Unsupported.
+    """
+    source, account = _split_credentials(source)
+    environment = isolated_git_environment() | await _auth_env(source, account, client)
+    async with AsyncExitStack() as stack:
+        if await client.has_ssh_agent(_SSH_AGENT_ID):
+            await stack.enter_async_context(serve_ssh_agent(client, _SSH_AGENT_ID, into / "agent", (0, 0), 0o600))
+            folder = os.open(into, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+            stack.callback(os.close, folder)
+            socket = f"/proc/{os.getpid()}/fd/{folder}/agent"  # socket paths are limited to 107 bytes
+            environment |= {
+                "SSH_AUTH_SOCK": socket,
+                "GIT_SSH_COMMAND": _SSH_COMMAND,
+                "GIT_ALLOW_PROTOCOL": "git:http:https:ssh",
+            }
+        elif uses_ssh(source):
+            raise Unsupported(
+                f"the daemon has no key for {source.url}: give it your agent by `docker build --ssh default`, or build by `shoal build`, "
+                "which fetches the repository with your own keys"
+            )
+        place = await fetch_repository(source, into, environment)
+    check_commit(source, place)
+    found = context_directory(source, place)
+    if not source.keep_git:
+        await remove_tree(place / ".git")
+    return found
+
+
+async def fetch_repository(source: GitSource, into: Path, environment: Mapping[str, str]) -> Path:
+    """Check out the repository under `into` and return its directory. Raises InvalidArgument, Unsupported."""
+    place = into / "part"
+    place.mkdir()
+    failure, listed = await _run_git(ls_remote_command(source, place), environment, _LIST_REFS_TIMEOUT)
+    if not failure and await _run_all(fetch_commands(source, place, listed, whole=False), environment):
+        place = into / "whole"
+        place.mkdir()
+        failure = await _run_all(fetch_commands(source, place, listed, whole=True), environment)
+    if failure:
+        raise InvalidArgument(f"fetching {source.url} failed: {failure}")
+    return place
+
+
+async def resolve_remote_commit(source: GitSource, folder: Path, environment: Mapping[str, str]) -> str:
+    """Return the commit that the source's ref points to now. `folder` must be empty. Raises InvalidArgument, Unsupported."""
+    reference = source.reference or "HEAD"
+    failure, said = await _run_git(ls_remote_command(source, folder), environment, _LIST_REFS_TIMEOUT)
+    if failure:
+        raise InvalidArgument(f"asking {source.url} failed: {failure}")
+    found = [line.partition("\t") for line in said.splitlines()]
+    commit = next((commit for commit, _, name in found if name == reference), "")
+    if not commit:
+        raise InvalidArgument(f"{source.url} has no {reference.removeprefix('refs/heads/')!r}")
+    return commit
+
+
+def _split_credentials(source: GitSource) -> tuple[GitSource, str]:
+    """Split name:password off the source's URL, because any local user can read git's arguments."""
+    url = urlsplit(source.url)
+    if url.scheme not in _HTTP_SCHEMES or url.username is None:
+        return source, ""
+    bare = url._replace(netloc=url.netloc.rpartition("@")[2]).geturl()
+    return source._replace(url=bare), f"{unquote(url.username)}:{unquote(url.password or '')}"
+
+
+async def _auth_env(source: GitSource, account: str, client: BuildClient) -> dict[str, str]:
+    """Return the git environment that authenticates to the repository's host only.
+
+    The build secrets GIT_AUTH_TOKEN and GIT_AUTH_HEADER take precedence over the credentials in `account`.
+    """
+    url = urlsplit(source.url)
+    if url.scheme not in _HTTP_SCHEMES:
+        return {}
+    header = await _header_from_secrets(url.hostname or "", client) or (account and _basic_auth(account.encode()))
+    return auth_header_env(source, header) if header else {}
+
+
+def auth_header_env(source: GitSource, header: str) -> dict[str, str]:
+    """Return the git environment that sends an Authorization header to the repository's host only."""
+    url = urlsplit(source.url)
+    key = f"http.{url.scheme}://{url.netloc}/.extraheader"
+    return {"GIT_CONFIG_COUNT": "1", "GIT_CONFIG_KEY_0": key, "GIT_CONFIG_VALUE_0": f"Authorization: {header}"}
+
+
+def auth_token_env(source: GitSource, token: bytes) -> dict[str, str]:
+    """Return the git environment for a token. It may be "USER:TOKEN", since some hosts require a specific user name."""
+    account = token.strip()
+    return auth_header_env(source, _basic_auth(account if b":" in account else b"x-access-token:" + account))
+
+
+async def _header_from_secrets(host: str, client: BuildClient) -> str:
+    for name in (f"{{}}.{host}", "{}"):
+        if token := await client.get_secret(name.format("GIT_AUTH_TOKEN")):
+            return _basic_auth(b"x-access-token:" + token.strip())
+        if whole := await client.get_secret(name.format("GIT_AUTH_HEADER")):
+            return whole.decode("utf-8", "replace").strip()
+    return ""
+
+
+def _basic_auth(account: bytes) -> str:
+    return f"basic {b64encode(account).decode()}"
+
+
+async def _run_all(commands: list[list[str]], environment: Mapping[str, str]) -> str:
+    """Run the commands in order and return the error of the first that fails, or ""."""
+    for command in commands:
+        failure, _ = await _run_git(command, environment)
+        if failure:
+            return failure
+    return ""
+
+
+async def _run_git(
+    command: list[str], environment: Mapping[str, str], limit: float = _COMMAND_TIMEOUT
+) -> tuple[str, str]:
+    """Return the command's error message ("" on success) and its stdout."""
+    try:
+        process = await asyncio.create_subprocess_exec(
+            *command, stdin=DEVNULL, stdout=PIPE, stderr=PIPE, env=environment
+        )
+    except FileNotFoundError:
+        raise Unsupported(GIT_MISSING) from None
+    try:
+        async with asyncio.timeout(limit):
+            wrote, said = await process.communicate()
+    except TimeoutError:
+        return f"git took longer than {limit} seconds", ""
+    finally:
+        if process.returncode is None:
+            process.kill()
+            await process.wait()
+    failure = said.decode(errors="replace").strip() or f"git ended with exit code {process.returncode}"
+    return failure if process.returncode else "", wrote.decode(errors="replace")

@@ -1,0 +1,30 @@
+"""Keeps mirrors of clients' directories across builds. This is the daemon's side of worker/builder/files/mirror.py."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Literal
+
+from common.errors import Conflict
+from worker.builder.base import BuildContext
+from worker.builder.file_workers import HelperPool
+
+
+class ContentsMissing(Conflict):
+    """The transfer needs the contents of these files, identified by their index in the listing. Nothing was changed."""
+
+    def __init__(self, numbers: list[int]) -> None:
+        super().__init__(f"{len(numbers)} files of the build context are not here yet: send their contents along")
+        self.file_indexes = numbers
+
+
+async def update_mirror(
+    helpers: HelperPool, folder: Path, client: Literal["shoal", "buildkit"], transfer: AsyncIterator[bytes]
+) -> BuildContext:
+    """Update `folder` from a transfer (common/protocol/context_transfer.py). Raises ContentsMissing, InvalidArgument, TooLarge, NoSpace."""
+    answer = await helpers.run("mirror", transfer, folder=str(folder), client=client, now=time.time_ns())
+    if "wanted" in answer:
+        raise ContentsMissing(answer["wanted"])
+    return BuildContext(folder=Path(answer["files"]), identity=answer["identity"])

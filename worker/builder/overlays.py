@@ -1,0 +1,160 @@
+"""Provides temporary overlay mounts for build steps, on top of a stack of layers and snapshots.
+
+The next daemon start unmounts and removes whatever a crash left behind.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import stat
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
+from pathlib import Path
+
+from worker.builder.layout import BuildLayout
+from worker.builder.snapshot import LayerStack, copy_owner_and_mode
+from worker.builder.snapshot_store import SnapshotStore
+from worker.host.userns import UserNamespace
+from worker.images.erofs_mounts import ErofsMounts
+from worker.images.layout import remove_tree, translate_disk_full
+from worker.images.overlay import LayerMounter, lazy_unmount, mounts_below
+from worker.images.rootfs import INIT_LINK
+
+_MAX_INLINE_FILES, _MAX_INLINE_BYTES = 40, 1 << 20  # files and bytes that can be removed in about 1 ms
+LowerDirs = AbstractAsyncContextManager[list[str]]  # short link names, topmost first, valid during the block
+
+
+class StepOverlay:
+    """The overlay of one step. `root` is the merged view, `upper` holds the changes, and `directory` is the step's work directory."""
+
+    def __init__(self, mounter: LayerMounter, folder: Path, layers: Callable[[], LowerDirs]) -> None:
+        """Prepare an overlay. `layers` provides the lower directories, whose names may differ between calls."""
+        self._mounter = mounter
+        self._mounted = False
+        self._layers = layers
+        self.directory = folder
+        self.upper = self.root = folder / "upper"
+
+    async def mount(self) -> None:
+        """Mount the overlay. Without lower directories, `upper` itself serves as the root."""
+        async with self._layers() as names:
+            if names:
+                await self._mounter.mount(self.directory, names)
+                self._mounted, self.root = True, self.directory / "merged"
+
+    @asynccontextmanager
+    async def id_mapped(self, users: UserNamespace) -> AsyncIterator[None]:
+        """Remount with id mapping during the block, if the command runs in a user namespace."""
+        if users.ids is None:
+            yield
+            return
+        await self.unmount()
+        async with self._layers() as names:
+            await self._mounter.mount_idmapped(self.directory, names, users)
+        self._mounted = True
+        yield
+        await self.unmount()
+        await self.mount()
+
+    async def unmount(self) -> None:
+        """Unmount, after which `upper` may be moved. Idempotent."""
+        if self._mounted:
+            self._mounted = False
+            await asyncio.shield(self._mounter.unmount(self.directory))
+
+
+class StepOverlays:
+    def __init__(self, layout: BuildLayout, snapshots: SnapshotStore, mounted: ErofsMounts) -> None:
+        self._layout = layout
+        self._mounted_layers = mounted
+        self._snapshots = snapshots
+        self._mounter = LayerMounter(layout.links)
+
+    async def start_up(self) -> None:
+        for point in mounts_below(self._layout.work_dir):
+            await lazy_unmount(point)
+        if left := list(self._layout.work_dir.iterdir()):
+            await remove_tree(*left)
+
+    def close(self) -> None:
+        self._mounter.close()
+
+    @asynccontextmanager
+    async def temp_dir(self) -> AsyncIterator[Path]:
+        """Provide an empty directory during the block."""
+        with translate_disk_full("the build"):
+            folder = self._layout.create_work_dir()
+        try:
+            yield folder
+        finally:
+            await asyncio.shield(_remove_work_dir(folder))
+
+    @asynccontextmanager
+    async def open(self, stack: LayerStack, *, runs: bool = False) -> AsyncIterator[StepOverlay]:
+        """Mount an overlay on `stack`. `runs` adds the mount points that a container needs, which never appear in `upper`."""
+        async with self._mounted_layers.keep_mounted(self._snapshots.chains_to_mount(stack)), self.temp_dir() as folder:
+            with translate_disk_full("the build"):
+                for name in ("upper", "work", "merged"):
+                    (folder / name).mkdir(mode=0o755)
+                async with self._snapshots.prevent_moves(stack.snapshots):
+                    copy_owner_and_mode(folder / "upper", self._snapshots.top_dir(stack))
+            bench = StepOverlay(self._mounter, folder, lambda: self._lower_dirs(stack, runs=runs))
+            try:
+                await bench.mount()
+                yield bench
+            finally:
+                await bench.unmount()
+
+    @asynccontextmanager
+    async def _lower_dirs(self, stack: LayerStack, *, runs: bool) -> AsyncIterator[list[str]]:
+        async with self._snapshots.prevent_moves(stack.snapshots):
+            yield self._snapshots.lower_links(stack) + [INIT_LINK] * runs
+
+    @asynccontextmanager
+    async def writable_view(self, below: Path) -> AsyncIterator[Path]:
+        """Provide a writable view of `below` whose changes are discarded."""
+        async with self.temp_dir() as folder:
+            for name in ("upper", "work", "merged"):
+                (folder / name).mkdir(mode=0o755)
+            copy_owner_and_mode(folder / "upper", below)
+            bench = StepOverlay(
+                self._mounter, folder, lambda: nullcontext([os.path.relpath(below, self._layout.links)])
+            )
+            await bench.mount()
+            try:
+                yield bench.root
+            finally:
+                await bench.unmount()
+
+
+async def _remove_work_dir(folder: Path) -> None:
+    """Remove a directory, inline if it is small. Starting a process for that would double the time of a fully cached build."""
+    if not _try_remove_inline(folder):
+        await remove_tree(folder)
+
+
+def _try_remove_inline(top: Path) -> bool:
+    """Remove a small tree. Return False if it is too large to remove on the event loop, or contains a mount."""
+    folders, files, size = [str(top)], list[str](), 0
+    try:
+        device = top.lstat().st_dev
+        for folder in folders:
+            with os.scandir(folder) as entries:
+                for entry in entries:
+                    status = entry.stat(follow_symlinks=False)
+                    size += status.st_size
+                    (folders if stat.S_ISDIR(status.st_mode) else files).append(entry.path)
+                    if (
+                        status.st_dev != device
+                        or len(folders) + len(files) > _MAX_INLINE_FILES
+                        or size > _MAX_INLINE_BYTES
+                    ):
+                        return False
+        for file in files:
+            os.unlink(file)
+        for folder in reversed(folders):
+            os.rmdir(folder)
+    except OSError:
+        return False
+    return True

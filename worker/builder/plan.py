@@ -1,0 +1,203 @@
+"""Determines which stages a build needs and how they depend on each other. Works on names only and does no I/O.
+
+ARGs before the first FROM apply only to FROM lines. A stage gets their values by declaring them again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence, Set
+
+import msgspec
+
+from common.errors import InvalidArgument, NotFound
+from worker.builder.dockerfile import instructions as ins
+from worker.builder.dockerfile.expansion import Expander
+from worker.builder.dockerfile.instructions import Instruction
+from worker.builder.dockerfile.lines import parse_error
+from worker.builder.dockerfile.parse import Dockerfile
+
+SCRATCH = "scratch"
+
+
+class Stage(msgspec.Struct, frozen=True, kw_only=True):
+    """One build stage. `base` is a stage number, an image reference or "scratch"; `needs` lists the stages whose files it reads."""
+
+    number: int
+    name: str
+    base: int | str
+    platform: str
+    start: ins.From
+    instructions: tuple[Instruction, ...]
+    needs: tuple[int, ...]
+
+    @property
+    def label(self) -> str:
+        return self.name or f"stage-{self.number}"
+
+
+class BuildPlan(msgspec.Struct, frozen=True, kw_only=True):
+    """The stages to build, in Dockerfile order and ending with `target`.
+
+    `spare` holds the numbers of those that the target does not need, `every` all stages in the Dockerfile, and `args` the ARGs
+    before the first FROM.
+    """
+
+    stages: tuple[Stage, ...]
+    target: Stage
+    args: dict[str, str]
+    escape: str
+    unused_args: tuple[str, ...] = ()
+    every: tuple[Stage, ...] = ()
+    spare: frozenset[int] = frozenset()
+
+
+def make_plan(
+    dockerfile: Dockerfile,
+    target: str,
+    args: Mapping[str, str | None],
+    automatic: Mapping[str, str],
+    known: Sequence[str] = (),
+    *,
+    every_stage: bool = False,
+) -> BuildPlan:
+    """Plan the build of `target`. Raises InvalidArgument, NotFound.
+
+    `automatic` holds the platform ARGs. `known` lists the named contexts, which take precedence over stages. `every_stage` also
+    includes earlier stages that the target does not need.
+    """
+    expander = Expander(dockerfile.directives.escape)
+    heads, groups = _split_stages(dockerfile.instructions)
+    values = _global_args(heads, args, automatic, expander)
+    names = {start.name for start, *_ in groups if isinstance(start, ins.From) and start.name}
+    stages: list[Stage] = []
+    for number, group in enumerate(groups):
+        stages.append(_make_stage(number, group, stages, values, expander, known, names))
+    chosen = _find_target(stages, target)
+    needed = _required_stages(stages, chosen.number)
+    spare = frozenset(range(chosen.number)) - needed if every_stage else frozenset()
+    return BuildPlan(
+        stages=tuple(stage for stage in stages if stage.number in needed | spare),
+        spare=spare,
+        target=chosen,
+        args=values,
+        escape=expander.escape,
+        unused_args=_unused_args(dockerfile.instructions, args),
+        every=tuple(stages),
+    )
+
+
+def find_stage_number(stages: Sequence[Stage], name: str, before: int) -> int | None:
+    """Return the number of the last stage with this name or number that precedes stage `before`."""
+    for stage in reversed(stages):
+        if stage.number < before and stage.name and stage.name == name.lower():
+            return stage.number
+    if name.isdigit() and int(name) < before:
+        return int(name)
+    return None
+
+
+def _split_stages(instructions: Sequence[Instruction]) -> tuple[list[ins.Arg], list[list[Instruction]]]:
+    heads: list[ins.Arg] = []
+    groups: list[list[Instruction]] = []
+    for one in instructions:
+        if isinstance(one, ins.From):
+            groups.append([one])
+        elif groups:
+            groups[-1].append(one)
+        elif isinstance(one, ins.Arg):
+            heads.append(one)
+        else:
+            raise parse_error(one.line, f"no build stage in current context: {one.text.split()[0]} stands before FROM")
+    if not groups:
+        raise InvalidArgument("the Dockerfile has no FROM: its first instruction names the image to begin with")
+    return heads, groups
+
+
+def _global_args(
+    heads: Sequence[ins.Arg], args: Mapping[str, str | None], automatic: Mapping[str, str], expander: Expander
+) -> dict[str, str]:
+    values = dict(automatic)
+    for head in heads:
+        for name, default in head.pairs:
+            given = args.get(name)
+            if given is not None:
+                values[name] = given
+            elif default is not None:
+                values[name] = expander.expand(default, values)
+    return values
+
+
+def _make_stage(
+    number: int,
+    group: Sequence[Instruction],
+    before: Sequence[Stage],
+    values: Mapping[str, str],
+    expander: Expander,
+    known: Sequence[str],
+    names: Set[str],
+) -> Stage:
+    start, *rest = group
+    assert isinstance(start, ins.From)
+    try:
+        image, platform = expander.expand(start.image, values), expander.expand(start.platform, values)
+    except InvalidArgument as error:
+        raise parse_error(start.line, error.message) from None
+    if not image:
+        raise parse_error(start.line, f"base name ({start.image}) should not be blank: give the ARG in it a value")
+    if image.endswith((":", "@", "/")) and "$" in start.image:
+        raise parse_error(
+            start.line, f"base name ({start.image}) is {image!r}: an ARG before FROM has to give its variable a value"
+        )
+    found = None if image in known else find_stage_number(before, image, number) if not image.isdigit() else None
+    base: int | str = image if found is None else found
+    needs = {found} if found is not None else set()
+    for origin, line in from_references(rest):
+        if origin in known:
+            continue
+        other = find_stage_number(before, origin, number)
+        if other is None and (origin.isdigit() or origin.lower() in names):
+            raise parse_error(line, f"invalid from flag value {origin}: it names no stage before this one")
+        if other is not None:
+            needs.add(other)
+    return Stage(
+        number=number, name=start.name, base=base, platform=platform, start=start,
+        instructions=tuple(rest), needs=tuple(sorted(needs)),
+    )  # fmt: skip
+
+
+def from_references(instructions: Sequence[Instruction]) -> Iterator[tuple[str, int]]:
+    """Yield each `--from` value of COPY and RUN --mount, with its line number."""
+    for one in instructions:
+        if isinstance(one, ins.Copy) and one.origin:
+            yield one.origin, one.line
+        elif isinstance(one, ins.Run):
+            for mount in one.mounts:
+                if mount.origin:
+                    yield mount.origin, one.line
+
+
+def _find_target(stages: Sequence[Stage], target: str) -> Stage:
+    if not target:
+        return stages[-1]
+    number = find_stage_number(stages, target, len(stages))
+    if number is None:
+        names = ", ".join(stage.name for stage in stages if stage.name)
+        raise NotFound(
+            f"target stage {target!r} could not be found" + (f": the Dockerfile has {names}" if names else "")
+        )
+    return stages[number]
+
+
+def _required_stages(stages: Sequence[Stage], target: int) -> set[int]:
+    needed, pending = set[int](), [target]
+    while pending:
+        number = pending.pop()
+        if number not in needed:
+            needed.add(number)
+            pending += stages[number].needs
+    return needed
+
+
+def _unused_args(instructions: Sequence[Instruction], args: Mapping[str, str | None]) -> tuple[str, ...]:
+    declared = {name for one in instructions if isinstance(one, ins.Arg) for name, _ in one.pairs}
+    return tuple(sorted(set(args) - declared))

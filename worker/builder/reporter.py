@@ -1,0 +1,152 @@
+"""Derives a build's steps from its plan and reports progress events."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime
+from typing import Any
+
+from common.errors import ShoalError
+from worker.builder.base import (
+    BuildFailed,
+    BuildStep,
+    Cached,
+    Done,
+    Failed,
+    Kept,
+    Log,
+    Planned,
+    ProgressCallback,
+    Started,
+    Transfer,
+    Warned,
+)
+from worker.builder.dockerfile import instructions as ins
+from worker.builder.plan import BuildPlan, Stage, find_stage_number
+
+
+class StepReporter:
+    """Reports the progress of one running step. `result` is sent when the step ends."""
+
+    def __init__(self, step: BuildStep, progress: ProgressCallback) -> None:
+        self.step = step
+        self._progress = progress
+        self.result = ""
+
+    def report_cached(self) -> None:
+        self._progress(Cached(self.step))
+
+    def report_output(self, stream: int, data: bytes) -> None:
+        self._progress(Log(self.step, stream, data))
+
+    def report_transfer(self, message: dict[str, Any]) -> None:
+        """Report one of Docker's progress messages."""
+        detail = message.get("progressDetail") or {}
+        self._progress(
+            Transfer(
+                self.step,
+                name=str(message.get("id", "")),
+                status=str(message.get("status", "")),
+                current=int(detail.get("current", 0)),
+                total=int(detail.get("total", 0)),
+                message=message,
+            )
+        )
+
+
+class BuildReporter:
+    def __init__(self, plan: BuildPlan, progress: ProgressCallback) -> None:
+        self._progress = progress
+        self._steps = _plan_steps(plan)
+        progress(Planned(tuple(self._steps.values())))
+
+    def warn(self, message: str, line: int = 0) -> None:
+        self._progress(Warned(message, line))
+
+    def step_at(self, stage: Stage, position: int) -> BuildStep:
+        """Return the step at `position` in a stage, where 0 is the FROM."""
+        return self._steps[stage.number, position]
+
+    def unplanned_step(self, text: str, *, after: BuildStep | None = None, runs: bool = False) -> BuildStep:
+        """Create a step that is not in the plan, such as an ONBUILD trigger or the export."""
+        inputs = (after.id,) if after else ()
+        return BuildStep(id=_step_id(text, *inputs, "extra"), text=text, inputs=inputs, runs=runs)
+
+    def add_stage(self, stage: Stage, after: BuildStep) -> None:
+        """Add the steps of a stage that only an ONBUILD trigger needs."""
+        for position, one in enumerate((stage.start, *stage.instructions)):
+            after = self._steps[stage.number, position] = BuildStep(
+                id=_step_id(stage.number, position, one.text, after.id),
+                text=one.text,
+                inputs=(after.id,),
+                stage=stage.label,
+                stage_number=position + 1,
+                stage_total=1 + len(stage.instructions),
+                runs=isinstance(one, ins.Run),
+                line=one.line,
+            )
+
+    def report_stage_image(self, stage: Stage, image: str) -> None:
+        self._progress(Kept(self.last_step(stage), image))
+
+    def last_step(self, stage: Stage) -> BuildStep:
+        return self._steps[stage.number, len(stage.instructions)]
+
+    @asynccontextmanager
+    async def track_step(self, step: BuildStep) -> AsyncIterator[StepReporter]:
+        """Report the step's start, then its completion or failure. A canceled step reports nothing further."""
+        self._progress(Started(step, _now()))
+        running = StepReporter(step, self._progress)
+        try:
+            yield running
+        except ShoalError as error:
+            code = error.exit_code if isinstance(error, BuildFailed) else 0
+            self._progress(Failed(step, _now(), error.message, code))
+            raise
+        self._progress(Done(step, _now(), running.result))
+
+
+def _now() -> datetime:
+    return datetime.now(UTC)
+
+
+def _step_id(*parts: object) -> str:
+    return "sha256:" + hashlib.sha256("\0".join(map(str, parts)).encode("utf-8", "surrogateescape")).hexdigest()
+
+
+def _plan_steps(plan: BuildPlan) -> dict[tuple[int, int], BuildStep]:
+    found: dict[tuple[int, int], BuildStep] = {}
+    total = sum(1 + len(stage.instructions) for stage in plan.stages)
+    for stage in plan.stages:
+        for position, one in enumerate((stage.start, *stage.instructions)):
+            above = [found[stage.number, position - 1].id] if position else []
+            others = _input_stages(plan.stages, stage, one)
+            if not position and isinstance(stage.base, int):
+                others.append(stage.base)
+            inputs = (*above, *(_last_step_id(found, number) for number in others))
+            found[stage.number, position] = BuildStep(
+                id=_step_id(stage.number, position, one.text, *inputs),
+                text=one.text,
+                inputs=inputs,
+                number=len(found) + 1,
+                total=total,
+                stage=stage.label if len(plan.stages) > 1 else "",
+                stage_number=position + 1,
+                stage_total=1 + len(stage.instructions),
+                runs=isinstance(one, ins.Run),
+                line=one.line,
+            )
+    return found
+
+
+def _input_stages(stages: Sequence[Stage], stage: Stage, one: ins.Instruction) -> list[int]:
+    names = [one.origin] if isinstance(one, ins.Copy) else []
+    names += [mount.origin for mount in one.mounts] if isinstance(one, ins.Run) else []
+    numbers = (find_stage_number(stages, name, stage.number) for name in names if name)
+    return [number for number in numbers if number is not None and number in stage.needs]
+
+
+def _last_step_id(found: dict[tuple[int, int], BuildStep], stage: int) -> str:
+    return found[max(key for key in found if key[0] == stage)].id

@@ -1,0 +1,156 @@
+"""Implements RUN: builds the command, computes its cache key, and runs it on a cache miss."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from worker.builder.base import BuildFailed
+from worker.builder.build_state import cache_key
+from worker.builder.container import RunCommand, build_host_config
+from worker.builder.dockerfile import instructions as ins
+from worker.builder.dockerfile.lines import parse_heredoc_marker, split_words
+from worker.builder.intermediate import RunRecorder
+from worker.builder.overlays import StepOverlay
+from worker.builder.reporter import StepReporter
+from worker.builder.runmounts import PreparedMounts, RunMounts
+from worker.builder.sandboxes import HOSTNAME
+from worker.builder.snapshot import Snapshot
+from worker.runtime.syscalls import open_in_root
+
+if TYPE_CHECKING:
+    from worker.builder.stage import StageRunner
+
+_SCRIPT_DIR = "/dev/pipes"  # where a heredoc with a shebang is mounted
+
+
+class _Script(msgspec.Struct, frozen=True):
+    """The argv to run (`words`) and, if it names a script file, that file's `body`."""
+
+    words: list[str]
+    body: bytes = b""
+
+
+async def run_command(stage: StageRunner, running: StepReporter, one: ins.Run) -> None:
+    state, build = stage.state, stage.build
+    script = _make_script(stage, one)
+    mounts = RunMounts(stage, one.mounts)
+    network = one.network or build.request.network
+    env = [*state.config.env, *state.build_args()]
+    wish = [
+        script.words, script.body.decode("utf-8", "surrogateescape"), env, state.config.working_dir, state.config.user,
+        network, list(build.request.extra_hosts), await mounts.cache_key_parts(running),
+    ]  # fmt: skip
+    text = " ".join([*_history_args(state.build_args()), *script.words])
+
+    with RunRecorder(stage, running, script.words, network) as trace:
+
+        async def execute(adopt: Callable[[Path | None], Snapshot]) -> Snapshot:
+            async with build.tools.bench.open(stage.stack, runs=True) as bench:
+                code = await _execute(stage, running, trace, script, mounts, network, bench)
+                await bench.unmount()
+                if code:
+                    await trace.keep_container(code, bench.upper)
+                    words = " ".join(script.words)
+                    raise BuildFailed(f"The command '{words}' returned a non-zero code: {code}", code)
+                return adopt(bench.upper if any(bench.upper.iterdir()) else None)
+
+        await stage.run_with_cache(running, cache_key("run", stage.identity, wish), text, execute)
+        await trace.keep_container(0)
+
+
+async def _execute(
+    stage: StageRunner,
+    running: StepReporter,
+    trace: RunRecorder,
+    script: _Script,
+    mounts: RunMounts,
+    network: str,
+    bench: StepOverlay,
+) -> int:
+    """Run the command and return its exit code."""
+    build, config = stage.build, stage.state.config
+    async with AsyncExitStack() as stack:
+        ready = await mounts.prepare(bench.directory, running, stack)
+        _add_script(script, bench.directory, ready)
+        if not _exists_in_root(bench.root, config.working_dir):
+            await build.helpers.run("folder", root=str(bench.root), target=config.working_dir, owner="")
+        made = await _create_mount_points(stage, bench, ready)
+        namespace, files = await stack.enter_async_context(build.sandboxes.acquire(network))
+        command = RunCommand(
+            args=script.words,
+            env=_environment(stage, ready),
+            cwd=config.working_dir or "/",
+            user=config.user,
+            hostname=HOSTNAME,
+            host=build_host_config(build.request.resources, build.request.shm_size),
+            mounts=[*files, *ready.mounts],
+            network=namespace,
+        )
+        async with bench.id_mapped(build.tools.containers.users):
+            trace.start()
+            code = await build.tools.containers.run(command, bench.root, trace.write_output)
+        if made:
+            await build.helpers.run("unstub", root=str(bench.root), made=made)
+    return code
+
+
+async def _create_mount_points(stage: StageRunner, bench: StepOverlay, ready: PreparedMounts) -> list[str]:
+    """Create the mount points that the root file system lacks, and return their paths."""
+    targets = [target for target in ready.targets if not target[0].startswith(("/dev/", "/proc/", "/sys/"))]
+    if not targets:
+        return []
+    made: list[str] = await stage.build.helpers.run("stubs", root=str(bench.root), targets=targets)
+    return made
+
+
+def _exists_in_root(root: Path, path: str) -> bool:
+    """Return whether the path exists. A base image may lack its working directory, which is then created, as in Docker."""
+    top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        os.close(open_in_root(top, path.strip("/") or ".", os.O_PATH))
+    except OSError:
+        return False
+    finally:
+        os.close(top)
+    return True
+
+
+def _environment(stage: StageRunner, ready: PreparedMounts) -> list[str]:
+    state = stage.state
+    found = dict(text.partition("=")[::2] for text in state.proxy_env())
+    found |= state.variables() | dict(text.partition("=")[::2] for text in ready.env)
+    return [f"{name}={value}" for name, value in found.items()]
+
+
+def _history_args(args: list[str]) -> list[str]:
+    """Format build arguments as Docker's image history does."""
+    return [f"|{len(args)}", *args] if args else []
+
+
+def _make_script(stage: StageRunner, one: ins.Run) -> _Script:
+    """Build the command. A lone heredoc is the script itself; otherwise the line and its heredocs go to the shell verbatim."""
+    if not one.heredocs:
+        return _Script(stage.state.command_argv(one.command))
+    line = one.command.words[0]
+    first = one.heredocs[0]
+    if parse_heredoc_marker(line) and len(split_words(line, stage.state.escape)) == 1:
+        if first.data.lstrip("\t" if first.chomp else "").startswith("#!"):
+            return _Script([f"{_SCRIPT_DIR}/{first.name}"], first.content.encode("utf-8", "surrogateescape"))
+        return _Script([*stage.state.shell(), first.content])
+    whole = "\n".join([line, *(document.data + document.name for document in one.heredocs)])
+    return _Script([*stage.state.shell(), whole])
+
+
+def _add_script(script: _Script, folder: Path, ready: PreparedMounts) -> None:
+    if script.body:
+        path = folder / "script"
+        path.write_bytes(script.body)
+        path.chmod(0o755)
+        options = ["rbind", "rprivate", "ro"]
+        ready.mounts.append({"destination": script.words[0], "type": "bind", "source": str(path), "options": options})

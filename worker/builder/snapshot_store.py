@@ -1,0 +1,232 @@
+"""Stores snapshots by cache key. Together with the cache mounts, they form the build cache.
+
+A snapshot becomes a layer only when an image needs it (worker/builder/assemble.py), so a stage that is only copied from is never
+archived or compressed. A record is written immediately but not synced. Until `flush()` it carries the boot id in `boot`, and it
+is discarded after a reboot.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections import Counter
+from collections.abc import AsyncIterator, Iterable, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from datetime import UTC, datetime
+from pathlib import Path
+
+import msgspec
+
+from common.fs.durable import write_file
+from common.ids import object_id
+from worker.builder.layout import BuildLayout
+from worker.builder.snapshot import LayerStack, Snapshot, sync_filesystem
+from worker.host.locks import KeyedLocks
+from worker.images.layers import LayerStore
+from worker.images.layout import translate_disk_full
+
+
+class SnapshotStore:
+    """Holds all snapshots of one node. Those used by a running build are pinned and never evicted."""
+
+    def __init__(self, layout: BuildLayout, layers: LayerStore) -> None:
+        self._layout = layout
+        self._layers = layers
+        self._by_id: dict[str, Snapshot] = {}
+        self._by_key: dict[str, str] = {}
+        self._pin_counts: Counter[str] = Counter()
+        self._dirty: set[str] = set()
+        self._move_locks = KeyedLocks()  # by id; serializes mounting a snapshot and converting it to a layer
+        self.boot_id = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+
+    def load(self) -> None:
+        """Read the records, skipping any that a power loss may have torn. Must run before image garbage collection."""
+        found = {}
+        for record in self._layout.snapshots.glob("*/snapshot.json"):
+            snapshot = msgspec.json.decode(record.read_bytes(), type=Snapshot)
+            if snapshot.boot in ("", self.boot_id):
+                found[snapshot.id] = snapshot
+        for snapshot in sorted(found.values(), key=lambda one: one.created_at):
+            self._by_id[snapshot.id] = snapshot
+            self._by_key[snapshot.key] = snapshot.id
+            if snapshot.boot:
+                self._dirty.add(snapshot.id)
+
+    def start_up(self) -> None:
+        """Evict incomplete snapshots and their descendants, and recreate the links. Must run after the image store has started."""
+        for snapshot in sorted(self._by_id.values(), key=lambda one: one.created_at):
+            if not self._is_intact(snapshot):
+                self.evict(snapshot.id)
+            elif snapshot.link:
+                self._link(snapshot)
+        for folder in self._layout.snapshots.iterdir():
+            if folder.name not in self._by_id:
+                folder.rename(self._layout.trash_path())
+
+    def _is_intact(self, snapshot: Snapshot) -> bool:
+        below = snapshot.parent in self._by_id if snapshot.parent else all(one in self._layers for one in snapshot.base)
+        if snapshot.link:
+            return below and self._layout.diff_dir(snapshot.id).is_dir()
+        return below and (not snapshot.chain or snapshot.chain in self._layers)
+
+    def __iter__(self) -> Iterator[Snapshot]:
+        return iter(tuple(self._by_id.values()))
+
+    def __getitem__(self, id: str) -> Snapshot:
+        return self._by_id[id]
+
+    def __contains__(self, id: str) -> bool:
+        return id in self._by_id
+
+    def find(self, key: str) -> Snapshot | None:
+        id = self._by_key.get(key)
+        return self._by_id[id] if id else None
+
+    def referenced_chains(self) -> Iterator[str]:
+        """Yield the chain ids of the layers that the cache needs."""
+        for snapshot in self._by_id.values():
+            yield from snapshot.base
+            if snapshot.chain:
+                yield snapshot.chain
+
+    def pin(self, ids: Iterable[str]) -> None:
+        self._pin_counts.update(ids)
+
+    def unpin(self, ids: Iterable[str]) -> None:
+        self._pin_counts.subtract(ids)
+
+    def is_pinned(self, id: str) -> bool:
+        return self._pin_counts[id] > 0
+
+    def record_hit(self, snapshot: Snapshot) -> Snapshot:
+        """Record a cache hit. It is persisted by the next `flush()`."""
+        found = msgspec.structs.replace(self._by_id[snapshot.id], used_at=_now(), uses=snapshot.uses + 1)
+        self._by_id[snapshot.id] = found
+        self._dirty.add(snapshot.id)
+        return found
+
+    def commit(self, upper: Path | None, key: str, stack: LayerStack, description: str) -> Snapshot:
+        """Store a step's changes on top of `stack` by renaming `upper` into the cache. None means no changes."""
+        link = self._layers.new_link_name() if upper else ""
+        snapshot = self._new_snapshot(key, stack, description, link=link, size=-1 if upper else 0)
+        with translate_disk_full("the build cache"):
+            self._layout.snapshot_dir(snapshot.id).mkdir(mode=0o711)
+            if upper:
+                os.rename(upper, self._layout.diff_dir(snapshot.id))
+                self._link(snapshot)
+        return self._add(snapshot)
+
+    def commit_layer(self, chain: str, key: str, stack: LayerStack, description: str) -> Snapshot:
+        """Store an existing image layer as a step's changes on top of `stack`."""
+        snapshot = self._new_snapshot(key, stack, description, chain=chain, size=self._layers.get(chain).size)
+        self._layout.snapshot_dir(snapshot.id).mkdir(mode=0o711)
+        return self._add(snapshot)
+
+    def _new_snapshot(
+        self, key: str, stack: LayerStack, description: str, *, size: int, link: str = "", chain: str = ""
+    ) -> Snapshot:
+        now = _now()
+        return Snapshot(
+            id=object_id(),
+            key=key,
+            parent=stack.snapshots[-1] if stack.snapshots else "",
+            base=() if stack.snapshots else stack.base,
+            link=link,
+            chain=chain,
+            size=size,
+            description=description,
+            created_at=now,
+            used_at=now,
+            boot=self.boot_id,
+        )
+
+    def _add(self, snapshot: Snapshot) -> Snapshot:
+        with translate_disk_full("the build cache"):
+            self._write(snapshot, durable=False)
+        self._by_id[snapshot.id] = snapshot
+        self._by_key[snapshot.key] = snapshot.id
+        self._dirty.add(snapshot.id)
+        return snapshot
+
+    @asynccontextmanager
+    async def prevent_moves(self, ids: Iterable[str]) -> AsyncIterator[None]:
+        """Lock the snapshots against conversion to layers, which moves their directories. Pass the ids in stack order."""
+        async with AsyncExitStack() as locks:
+            for id in ids:
+                await locks.enter_async_context(self._move_locks[id])
+            yield
+
+    def record_layer(self, id: str, chain: str) -> None:
+        """Record that the snapshot is now the layer `chain`, which took over its directory or already existed."""
+        old, size = self._by_id[id], self._layers.get(chain).size
+        link = old.link if self._layout.diff_dir(id).exists() else ""
+        self._by_id[id] = msgspec.structs.replace(old, chain=chain, link=link, size=size)
+        self._write(self._by_id[id], durable=True)
+        if not link:
+            self._unlink(old)
+
+    def lower_links(self, stack: LayerStack) -> list[str]:
+        """Return the short link names of the lower directories to mount, topmost first."""
+        names = [self._layers.get(chain).link for chain in stack.base]
+        changed = (self._by_id[id] for id in stack.snapshots if not self._by_id[id].is_empty)
+        names.extend(one.link or self._layers.get(one.chain).link for one in changed)
+        return names[::-1]
+
+    def chains_to_mount(self, stack: LayerStack) -> list[str]:
+        """Return the chain ids of the image layers that mounting the stack requires."""
+        own = (self._by_id[id] for id in stack.snapshots)
+        return [*stack.base, *(one.chain for one in own if one.chain and not one.link)]
+
+    def top_dir(self, stack: LayerStack) -> Path | None:
+        """Return the topmost directory, which sets the root's owner and mode, or None if empty. Valid while its layer is mounted."""
+        names = self.lower_links(stack)
+        return (self._layout.links / names[0]).resolve() if names else None
+
+    def has_unsynced(self) -> bool:
+        """Return whether a power loss would lose any snapshot."""
+        return any(self._by_id[id].boot for id in self._dirty)
+
+    async def flush(self, sizes: dict[str, int]) -> None:
+        """Make all new snapshots durable and record their sizes."""
+        pending = [*self._dirty]
+        # syncfs flushes every process's writes on this disk, so skip it if the build only used durable snapshots.
+        if self.has_unsynced():
+            await asyncio.to_thread(sync_filesystem, self._layout.snapshots)
+        for id in pending:
+            if (found := self._by_id.get(id)) is not None:
+                self._by_id[id] = found = msgspec.structs.replace(found, boot="", size=sizes.get(id, found.size))
+                self._write(found, durable=False)
+            self._dirty.discard(id)
+
+    def evict(self, id: str) -> Path | None:
+        """Remove a snapshot that has no children and return its renamed directory, which the caller must delete."""
+        snapshot = self._by_id.pop(id)
+        self._dirty.discard(id)
+        if self._by_key.get(snapshot.key) == id:
+            del self._by_key[snapshot.key]
+        self._unlink(snapshot)
+        folder, grave = self._layout.snapshot_dir(id), self._layout.trash_path()
+        if not folder.exists():
+            return None
+        os.rename(folder, grave)
+        return grave
+
+    def parent_ids(self) -> set[str]:
+        return {snapshot.parent for snapshot in self._by_id.values()}
+
+    def _link(self, snapshot: Snapshot) -> None:
+        link = self._layout.links / snapshot.link
+        link.unlink(missing_ok=True)
+        link.symlink_to(os.path.relpath(self._layout.diff_dir(snapshot.id), self._layout.links))
+
+    def _unlink(self, snapshot: Snapshot) -> None:
+        if snapshot.link:
+            (self._layout.links / snapshot.link).unlink(missing_ok=True)
+
+    def _write(self, snapshot: Snapshot, *, durable: bool) -> None:
+        path = self._layout.snapshot_dir(snapshot.id) / "snapshot.json"
+        write_file(path, msgspec.json.encode(snapshot), durable=durable)
+
+
+def _now() -> datetime:
+    return datetime.now(UTC)

@@ -1,0 +1,256 @@
+"""Runs one stage from its FROM to its last instruction, executing only the steps that miss the cache."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from common.errors import InvalidArgument, ShoalError
+from common.model.container import ContainerConfig
+from worker.builder import copystep, runstep
+from worker.builder.base import BuildContext, BuildFailed, BuildStep
+from worker.builder.build_state import Build, StageResult, cache_key
+from worker.builder.cachefrom import CacheFromImages
+from worker.builder.dockerfile import instructions as ins
+from worker.builder.dockerfile.instructions import Instruction
+from worker.builder.dockerfile.lines import split_lines
+from worker.builder.dockerfile.parse import parse_line
+from worker.builder.plan import SCRATCH, Stage, find_stage_number, from_references
+from worker.builder.reporter import StepReporter
+from worker.builder.snapshot import LayerStack, Snapshot
+from worker.builder.stagestate import StageState
+from worker.images.config import ImageConfig, RootFS
+from worker.images.distribution import platforms
+
+# Executes a step on a cache miss. Its argument commits the directory of changes, or None if there are none.
+StepExecutor = Callable[[Callable[[Path | None], Snapshot]], Awaitable[Snapshot]]
+
+
+class StageRunner:
+    """Runs one stage, once. `state` is the config so far, and `stack` and `identity` describe the files so far."""
+
+    def __init__(self, build: Build, stage: Stage, start: Callable[[Stage], None]) -> None:
+        """Prepare a stage. `start` is called to launch another one."""
+        self.build = build
+        self._start_stage = start
+        self.stage = stage
+        self.context = build.context
+        self.stack = LayerStack()
+        self.identity = SCRATCH
+        self.state = StageState(ContainerConfig(), build.args, build.plan.args, build.plan.escape)
+        self._history: list[tuple[str, Snapshot | None]] = []
+        self._config_digest_cache: tuple[ContainerConfig | None, str] = None, ""
+        self._cache_from = CacheFromImages()
+        self._no_cache = build.request.no_cache or stage.name in build.request.no_cache_filter
+
+    async def run(self) -> StageResult:
+        reporter = self.build.reporter
+        async with reporter.track_step(reporter.step_at(self.stage, 0)) as running:
+            with _annotate_errors(self.stage.start):
+                await self._run_from(running)
+            running.result = self.identity.removeprefix("sha256:")[:12]
+        await self._run_triggers(reporter.step_at(self.stage, 0))
+        for position, one in enumerate(self.stage.instructions, 1):
+            await self._run_step(reporter.step_at(self.stage, position), one)
+        return self.result()
+
+    def result(self) -> StageResult:
+        """Return the stage's result so far."""
+        base = self._base_result
+        return StageResult(
+            image=msgspec.structs.replace(base.image, config=self.state.config, author=self.state.author),
+            args=self.state.args,
+            stack=self.stack,
+            identity=self.identity,
+            history=(*base.history, *self._history),
+            unchanged="" if self._history else base.unchanged,
+        )
+
+    async def _run_from(self, running: StepReporter) -> None:
+        self._base_result = base = await self._resolve_base(running)
+        self.stack, self.identity = base.stack, base.identity
+        self.state.inherit_from(base.image, base.args)
+        await self._cache_from.start(self.build, base, running)
+
+    async def _resolve_base(self, running: StepReporter) -> StageResult:
+        base, platform = self.stage.base, self.stage.platform or self.build.request.platform
+        if isinstance(base, int):
+            return await self.build.wait_for_stage(base)
+        named = self.build.request.contexts.get(base)
+        if isinstance(named, BuildContext):
+            raise InvalidArgument(f"a folder cannot be built from: use FROM scratch and COPY --from={base}")
+        if base == SCRATCH and named is None:
+            made_for = platforms.parse_platform(platform) if platform else platforms.host_platform()
+            image = ImageConfig(
+                os=made_for.os, architecture=made_for.architecture, variant=made_for.variant, rootfs=RootFS(),
+                config=ContainerConfig(working_dir="/"),
+            )  # fmt: skip
+            return StageResult(image=image, stack=LayerStack(), identity=SCRATCH)
+        found = await self.build.bases.resolve(_image_reference(named or base), platform, running)
+        identity = found.chains[-1] if found.chains else SCRATCH
+        return StageResult(
+            image=found.config, stack=LayerStack(tuple(found.chains)), identity=identity, unchanged=found.id
+        )
+
+    async def _run_triggers(self, after: BuildStep) -> None:
+        """Run the base image's ONBUILD triggers as if they followed the FROM."""
+        texts, reporter = self.state.config.on_build or [], self.build.reporter
+        self.state.config = msgspec.structs.replace(self.state.config, on_build=None)
+        if texts and self.context and self.context.whole:
+            self.context = await self.context.whole()
+        for text in texts:
+            _, lines = split_lines(text)
+            for line in lines:
+                one = parse_line(line, "\\")
+                numbers = [
+                    find_stage_number(self.build.plan.every, name, self.stage.number)
+                    for name, _ in from_references([one])
+                ]
+                self._start_missing_stages([number for number in numbers if number is not None], after)
+                after = reporter.unplanned_step(one.text, after=after, runs=isinstance(one, ins.Run))
+                await self._run_step(after, one)
+
+    def _start_missing_stages(self, numbers: Iterable[int], after: BuildStep) -> None:
+        """Start the stages that only a trigger reads from, which the plan could not foresee."""
+        for number in numbers:
+            if number not in self.build.stages:
+                stage = self.build.plan.every[number]
+                self._start_missing_stages(stage.needs, after)
+                self.build.reporter.add_stage(stage, after)
+                self._start_stage(stage)
+
+    async def _run_step(self, step: BuildStep, one: Instruction) -> None:
+        async with self.build.reporter.track_step(step) as running:
+            with _annotate_errors(one):
+                await self._run_instruction(running, one)
+            running.result = cache_key("shown", self.identity, self._config_digest())[:12]
+
+    async def _run_instruction(self, running: StepReporter, one: Instruction) -> None:
+        if isinstance(one, ins.Run):
+            await runstep.run_command(self, running, one)
+        elif isinstance(one, ins.Copy):
+            await copystep.run_copy(self, running, one)
+        elif isinstance(one, ins.Workdir):
+            await copystep.run_workdir(self, running, one)
+        else:
+            text = self.state.apply(one)
+            self._report_if_seen(running, text)
+            for warning in self.state.warnings:
+                self.build.reporter.warn(warning, one.line)
+            self.append_history(text, None)
+
+    def _report_if_seen(self, running: StepReporter, text: str) -> None:
+        """Report a config-only step as cached if it was seen before. It needs no cache, but users expect the label."""
+        known, key = self.build.tools.digests, cache_key("config", self.identity, text, self._config_digest())
+        chain = self._cache_from.match_step(text)
+        if self._can_use_cache(chain) and (key in known or chain is not None):
+            running.report_cached()
+        known[key] = {}
+
+    def _config_digest(self) -> str:
+        """Return the config's digest. It is memoized because encoding it at every step takes a tenth of a fully cached build."""
+        if self._config_digest_cache[0] is not self.state.config:
+            self._config_digest_cache = (
+                self.state.config,
+                cache_key("config", "", msgspec.to_builtins(self.state.config)),
+            )
+        return self._config_digest_cache[1]
+
+    def append_history(self, text: str, snapshot: Snapshot | None) -> None:
+        """Append a history entry and, if there is a snapshot, push it onto the stack."""
+        self._history.append((text, snapshot))
+        if snapshot is not None:
+            self.stack = LayerStack(self.stack.base, (*self.stack.snapshots, snapshot.id))
+            self.identity = snapshot.id
+
+    async def run_with_cache(self, running: StepReporter, key: str, text: str, work: StepExecutor) -> None:
+        """Apply a step's result, taken from the cache, from a --cache-from image, or by calling `work`."""
+        tools = self.build.tools
+        async with tools.steps[key]:
+            if (found := self._find_cached(key, text)) is not None:
+                self.build.pin_snapshot(found)
+                running.report_cached()
+            else:
+                found = await work(
+                    lambda upper: self.build.pin_snapshot(tools.snapshots.commit(upper, key, self.stack, text))
+                )
+        self.append_history(text, found)
+
+    def _can_use_cache(self, chain: str | None) -> bool:
+        """Return whether the local cache may be used for a step. `chain` is the step's match in a --cache-from image."""
+        return not self._no_cache and (chain is not None or not self.build.request.cache_from_only)
+
+    def _find_cached(self, key: str, text: str) -> Snapshot | None:
+        chain, snapshots = self._cache_from.match_step(text), self.build.tools.snapshots
+        if not self._can_use_cache(chain):
+            return None
+        if found := snapshots.find(key):
+            return snapshots.record_hit(found)
+        if chain is None:
+            return None
+        return (
+            snapshots.commit_layer(chain, key, self.stack, text)
+            if chain
+            else snapshots.commit(None, key, self.stack, text)
+        )
+
+
+def _image_reference(text: str) -> str:
+    """Strip the docker-image:// prefix that a named context may have."""
+    return text.removeprefix("docker-image://")
+
+
+@contextmanager
+def _annotate_errors(one: Instruction) -> Iterator[None]:
+    """Prefix errors with the instruction and its line. BuildFailed is left alone, since it already quotes the command."""
+    try:
+        yield
+    except ShoalError as error:
+        if not isinstance(error, BuildFailed):
+            line = f"line {one.line} of the Dockerfile, " if one.line else ""
+            error.message = f"{line}{one.text.split()[0]}: {error.message}"
+        raise
+
+
+async def run_stages(build: Build, keep: Callable[[Stage], Coroutine[Any, Any, None]]) -> None:
+    """Run all stages concurrently, each waiting for those it reads from. Raises the error of the first stage that fails.
+
+    `keep` creates an image from a non-target stage, if the request sets `every_stage`.
+    """
+    try:
+        async with asyncio.TaskGroup() as group:
+
+            def start(stage: Stage) -> None:
+                run = StageRunner(build, stage, start).run()
+                if stage.number in build.plan.spare:
+                    build.stages[stage.number] = asyncio.create_task(run, name=f"spare stage {stage.label}")
+                    group.create_task(_try_unneeded_stage(build, stage, keep))
+                    return
+                build.stages[stage.number] = group.create_task(run, name=f"stage {stage.label}")
+                if build.request.every_stage and stage.number != build.plan.target.number:
+                    group.create_task(keep(stage))
+
+            for stage in build.plan.stages:
+                start(stage)
+    except BaseExceptionGroup as failed:
+        raise _root_cause(failed) from None
+
+
+async def _try_unneeded_stage(build: Build, stage: Stage, keep: Callable[[Stage], Coroutine[Any, Any, None]]) -> None:
+    """Save an unneeded stage's image, tolerating failure. Earlier releases skipped such stages, so those builds succeeded."""
+    try:
+        await keep(stage)
+    except ShoalError:
+        build.reporter.report_stage_image(stage, "")
+    finally:
+        build.stages[stage.number].cancel()
+
+
+def _root_cause(failed: BaseExceptionGroup[BaseException]) -> BaseException:
+    """Return the first ShoalError, so that a stage's own error wins over that of a stage waiting for it."""
+    return next((one for one in failed.exceptions if isinstance(one, ShoalError)), failed.exceptions[0])

@@ -1,0 +1,39 @@
+"""Groups the dependencies that the container lifecycle functions share."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from common.settings import Settings
+from worker.engine.container.background import BackgroundTasks
+from worker.engine.container.container import Container
+from worker.engine.container.index import ContainerIndex
+from worker.engine.container.store import ContainerStore
+from worker.host.events import EventBus
+from worker.host.userns import UserNamespace
+from worker.images.base import ImageStore
+from worker.network.base import Networks
+from worker.volumes.base import Volumes
+
+if TYPE_CHECKING:
+    from worker.runtime.conmon import ConmonRuntime
+
+
+@dataclass(frozen=True)
+class ContainerDeps:
+    settings: Settings
+    events: EventBus
+    runtime: ConmonRuntime
+    images: ImageStore
+    volumes: Volumes
+    networks: Networks
+    index: ContainerIndex
+    disk: ContainerStore
+    background: BackgroundTasks
+    users: UserNamespace
+
+    def publish_event(self, container: Container, action: str, attributes: Mapping[str, str] | None = None) -> None:
+        """Publish a container event with the standard attributes added."""
+        self.events.publish("container", action, container.id, {**container.event_attributes, **(attributes or {})})

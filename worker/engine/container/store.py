@@ -1,0 +1,143 @@
+"""Stores each container in its own directory under the daemon's root. Records are synced to disk; states are not.
+
+The record's file name shows the container's phase:
+    draft.json         being created: roll back, including its anonymous volumes
+    container.json     exists
+    removing.json      being removed: finish, keeping its volumes
+    removing-all.json  being removed: finish, including its anonymous volumes
+
+A power failure can lose the latest state.json but never a record. That is acceptable, since no container is running afterward.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+import structlog
+
+from common.fs.durable import sync_directory, write_file
+from common.settings import Settings
+from worker.engine.container.record import ContainerRecord, ContainerState
+
+_RECORD_FILE = "container.json"
+_DRAFT_FILE = "draft.json"
+_REMOVING_FILE, _REMOVING_ALL_FILE = "removing.json", "removing-all.json"
+_STATE_FILE = "state.json"
+
+log = structlog.get_logger()
+
+
+class IncompleteContainer(NamedTuple):
+    """Describes a partly created or removed container. `record` is None if none is readable; `volumes` also removes anonymous volumes."""
+
+    id: str
+    record: ContainerRecord | None = None
+    volumes: bool = False
+
+
+class ContainerStore:
+    """Manages the container directories: `root/containers/<id>` is durable, and `state/containers/<id>` (the bundle) is not."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._containers_dir = settings.root / "containers"
+        self._bundles_dir = settings.state / "containers"
+
+    def create_dirs(self) -> None:
+        for folder in (self._containers_dir, self._bundles_dir):
+            folder.mkdir(mode=0o710, parents=True, exist_ok=True)
+
+    def container_dir(self, id: str) -> Path:
+        return self._containers_dir / id
+
+    def bundle_dir(self, id: str) -> Path:
+        return self._bundles_dir / id
+
+    def log_path(self, id: str) -> Path:
+        return self._containers_dir / id / f"{id}-json.log"
+
+    def save_draft(self, record: ContainerRecord) -> None:
+        """Write the record before any resource is created, so that recovery can roll the creation back."""
+        folder = self.container_dir(record.id)
+        folder.mkdir(mode=0o710)
+        write_file(folder / _DRAFT_FILE, msgspec.json.encode(record), durable=False)
+
+    async def commit(self, id: str) -> None:
+        """Durably mark the container as created."""
+        await asyncio.to_thread(self._commit, self.container_dir(id))
+
+    def _commit(self, folder: Path) -> None:
+        fd = os.open(folder / _DRAFT_FILE, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            os.fsync(fd)
+        finally:
+            os.close(fd)
+        (folder / _DRAFT_FILE).rename(folder / _RECORD_FILE)
+        sync_directory(folder)
+        sync_directory(folder.parent)
+
+    def save_record(self, record: ContainerRecord) -> None:
+        write_file(self.container_dir(record.id) / _RECORD_FILE, msgspec.json.encode(record))
+
+    def save_state(self, id: str, state: ContainerState) -> None:
+        write_file(self.container_dir(id) / _STATE_FILE, msgspec.json.encode(state), durable=False)
+
+    def mark_removing(self, id: str, *, volumes: bool) -> None:
+        """Mark the container as removed, so that recovery finishes an interrupted removal. Idempotent."""
+        with suppress(FileNotFoundError):
+            (self.container_dir(id) / _RECORD_FILE).rename(
+                self.container_dir(id) / (_REMOVING_ALL_FILE if volumes else _REMOVING_FILE)
+            )
+
+    def remove(self, id: str) -> None:
+        shutil.rmtree(self.bundle_dir(id), ignore_errors=True)
+        shutil.rmtree(self.container_dir(id), ignore_errors=True)
+
+    def load_containers(self) -> Iterator[tuple[ContainerRecord, ContainerState]]:
+        """Yield all fully created containers. One with an unreadable record is logged and left untouched."""
+        for folder in self._container_dirs():
+            if (folder / _RECORD_FILE).exists():
+                try:
+                    record = msgspec.json.decode((folder / _RECORD_FILE).read_bytes(), type=ContainerRecord)
+                except msgspec.MsgspecError as error:
+                    log.error(
+                        "the record of a container cannot be read", file=str(folder / _RECORD_FILE), error=str(error)
+                    )
+                else:
+                    yield record, _load_state(folder / _STATE_FILE)
+
+    def find_incomplete(self) -> Iterator[IncompleteContainer]:
+        """Yield the partly created or removed containers, and bundles without a container."""
+        durable = {folder.name for folder in self._container_dirs()}
+        for folder in self._container_dirs():
+            if not (folder / _RECORD_FILE).exists():
+                yield _load_incomplete(folder)
+        for bundle in sorted(self._bundles_dir.iterdir()):
+            if bundle.name not in durable:
+                yield IncompleteContainer(bundle.name)
+
+    def _container_dirs(self) -> list[Path]:
+        return sorted(path for path in self._containers_dir.iterdir() if path.is_dir())
+
+
+def _load_incomplete(folder: Path) -> IncompleteContainer:
+    for name in (_REMOVING_FILE, _REMOVING_ALL_FILE, _DRAFT_FILE):
+        try:
+            record = msgspec.json.decode((folder / name).read_bytes(), type=ContainerRecord)
+        except (FileNotFoundError, msgspec.MsgspecError):
+            continue
+        return IncompleteContainer(folder.name, record, volumes=name != _REMOVING_FILE)
+    return IncompleteContainer(folder.name)
+
+
+def _load_state(path: Path) -> ContainerState:
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=ContainerState)
+    except (FileNotFoundError, msgspec.MsgspecError):
+        return ContainerState()

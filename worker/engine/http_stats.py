@@ -1,0 +1,62 @@
+"""Collects per-service HTTP response statistics from this node's proxy."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+
+import msgspec
+
+from common.errors import Unavailable
+from worker.host.node import Engine
+
+_STATUS_COLUMNS = ("hrsp_1xx", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx", "hrsp_5xx")
+
+
+class HttpStats(msgspec.Struct, frozen=True, array_like=True):
+    """Holds HTTP response statistics.
+
+    `counts` has the number of 1xx, 2xx, … 5xx responses, `failed` the number of connection and response errors, and `seconds` the
+    recent mean response time.
+    """
+
+    counts: list[float]
+    failed: float
+    seconds: float
+
+
+async def collect_http_stats(engine: Engine) -> dict[str, HttpStats]:
+    """Return the statistics by service name. They count from the start of the proxy process, which restarts when routes change."""
+    try:
+        rows = await engine.networks.web.counters()
+    except Unavailable:
+        return {}
+    found: defaultdict[str, list[HttpStats]] = defaultdict(list)
+    for service, row in rows:
+        found[service].append(parse_haproxy_row(row))
+    return {service: merge_http_stats(tasks) for service, tasks in found.items()}
+
+
+def parse_haproxy_row(row: Mapping[str, str]) -> HttpStats:
+    """Parse one task's row of HAProxy statistics. The columns are defined in section 9.1 of its management guide."""
+    failed = int(row["econ"] or 0) + int(row["eresp"] or 0)
+    return HttpStats([int(row[name] or 0) for name in _STATUS_COLUMNS], failed, int(row["rtime"] or 0) / 1000)
+
+
+def merge_http_stats(found: Iterable[HttpStats]) -> HttpStats:
+    """Sum the statistics, weighting each mean response time by its number of responses."""
+    counts, failed, waited = [0.0] * len(_STATUS_COLUMNS), 0.0, 0.0
+    for one in found:
+        counts = [sum(pair) for pair in zip(counts, one.counts, strict=True)]
+        failed += one.failed
+        waited += one.seconds * sum(one.counts)
+    return HttpStats(counts, failed, waited / sum(counts) if any(counts) else 0.0)
+
+
+def http_rates(before: HttpStats, now: HttpStats, seconds: float) -> HttpStats:
+    """Return per-second rates between two samples. A restarted proxy counts from zero."""
+    begun = before if sum(now.counts) >= sum(before.counts) else HttpStats([0] * len(_STATUS_COLUMNS), 0, 0)
+    counts = [max(0, new - old) / seconds for old, new in zip(begun.counts, now.counts, strict=True)]
+    return HttpStats(
+        [round(count, 3) for count in counts], round(max(0, now.failed - begun.failed) / seconds, 3), now.seconds
+    )

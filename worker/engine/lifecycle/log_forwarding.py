@@ -1,0 +1,152 @@
+"""Forwards container logs to log servers, using the node's local log as the buffer.
+
+A cursor is saved next to the log, so that forwarding resumes after a restart of the daemon or the container. Lines that are
+rotated out while the server is unreachable are lost.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import platform
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+import structlog
+
+from common.aio.backoff import Backoff
+from common.aio.timeouts import wait_event
+from common.errors import Unavailable
+from common.fs.durable import write_file
+from worker.engine.container.container import Container
+from worker.engine.container.deps import ContainerDeps
+from worker.engine.spec.log_config import log_attributes, log_tag
+from worker.runtime.base import LogLine
+from worker.runtime.logdrivers.base import LogDriver, LogSource
+from worker.runtime.logdrivers.registry import LOG_DRIVERS
+
+log = structlog.get_logger()
+_RECONNECT_BACKOFF = 0.5, 30.0  # seconds: initial, maximum
+_FLUSH_TIMEOUT = 5.0  # seconds that a removal waits for unsent lines
+
+
+class LogCursor(msgspec.Struct, frozen=True):
+    """Marks the last line sent: its timestamp, and how many lines with that timestamp were sent."""
+
+    nanos: int = 0
+    count: int = 0
+
+    def skip_sent(self, lines: Sequence[LogLine]) -> Sequence[LogLine]:
+        """Drop the lines already sent. `lines` must start with the first line at or after the cursor's timestamp."""
+        same = 0
+        while same < min(self.count, len(lines)) and lines[same].nanos == self.nanos:
+            same += 1
+        return lines[same:]
+
+    def advance(self, lines: Sequence[LogLine]) -> LogCursor:
+        last = lines[-1].nanos
+        return LogCursor(last, sum(line.nanos == last for line in lines) + (self.count if last == self.nanos else 0))
+
+
+def should_forward_logs(container: Container) -> bool:
+    return container.host.log_config.type in LOG_DRIVERS
+
+
+async def check_log_server(container: Container) -> None:
+    """Check at container start that the log server is reachable, unless logging is non-blocking or async. Raises Unavailable."""
+    options = container.host.log_config.config
+    waits = options.get("mode") != "non-blocking" and options.get("fluentd-async", "").lower() not in ("1", "t", "true")
+    if not should_forward_logs(container) or not waits:
+        return
+    driver = _create_driver(container)
+    try:
+        await driver.open()
+    except OSError as error:
+        reason = f"{error}" or "no answer"
+        raise Unavailable(f"failed to initialize logging driver {container.host.log_config.type}: {reason}") from None
+    finally:
+        driver.close()
+
+
+def _create_driver(container: Container) -> LogDriver:
+    record, config = container.record, container.host.log_config
+    origin = LogSource(
+        id=record.id,
+        name=record.name,
+        image_id=record.image_id,
+        image_name=record.image,
+        command=" ".join(record.command),
+        created=record.created,
+        hostname=platform.node(),
+        tag=log_tag(container, "{{.ID}}"),
+        details=log_attributes(container),
+    )
+    return LOG_DRIVERS[config.type][0](origin, config.config)
+
+
+async def forward_logs(parts: ContainerDeps, container: Container) -> None:
+    """Forward lines until the current run has ended and all are sent, or the container is removed."""
+    file = parts.disk.container_dir(container.id) / "sent.json"
+    async with container.log_forward_lock:  # an earlier run's lines go first
+        position = _load_cursor(file)
+        driver = _RetryingDriver(_create_driver(container), container)
+        fresh = True
+        try:
+            lines = parts.runtime.log(container.id, container.log_path)
+            async for batch in lines.read_batches(follow=True, since=position.nanos or None):
+                unsent = position.skip_sent(batch) if fresh else batch
+                fresh = fresh and not batch
+                if unsent:
+                    if not await driver.send(unsent):
+                        return
+                    position = position.advance(unsent)
+                    write_file(file, msgspec.json.encode(position), durable=False)
+        finally:
+            driver.close()
+
+
+async def flush_logs(container: Container) -> None:
+    """Wait a few seconds for unsent lines before the log is deleted, then abandon forwarding."""
+    try:
+        async with asyncio.timeout(_FLUSH_TIMEOUT), container.log_forward_lock:
+            pass
+    except TimeoutError:
+        log.warning("not all lines of a removed container reached its log server", container=container.id)
+    container.log_forward_abandoned.set()
+
+
+class _RetryingDriver:
+    """Wraps a driver to reconnect and resend with exponential backoff."""
+
+    def __init__(self, driver: LogDriver, container: Container) -> None:
+        self._driver = driver
+        self._container = container
+        self._is_open = False
+
+    async def send(self, lines: Sequence[LogLine]) -> bool:
+        """Send `lines`, retrying until they arrive. Return False if the container was removed first."""
+        backoff = Backoff(*_RECONNECT_BACKOFF)
+        while True:
+            try:
+                if not self._is_open:
+                    await self._driver.open()
+                    self._is_open = True
+                await self._driver.send(lines)
+                return not self._container.log_forward_abandoned.is_set()
+            except OSError as error:
+                self.close()
+                if backoff.delay == _RECONNECT_BACKOFF[0]:
+                    log.warning("a log server cannot be reached", container=self._container.id, error=str(error))
+                if await wait_event(backoff.next_delay(), self._container.log_forward_abandoned):
+                    return False
+
+    def close(self) -> None:
+        self._is_open = False
+        self._driver.close()
+
+
+def _load_cursor(file: Path) -> LogCursor:
+    try:
+        return msgspec.json.decode(file.read_bytes(), type=LogCursor)
+    except (FileNotFoundError, msgspec.MsgspecError):
+        return LogCursor()

@@ -1,0 +1,101 @@
+"""Samples the cumulative resource usage of this node and its tasks."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Collection, Iterable
+from pathlib import Path
+
+import msgspec
+
+from common.errors import NotFound
+from worker.engine.container.container import TASK_LABEL, Container
+from worker.engine.http_stats import HttpStats, collect_http_stats
+from worker.host.node import Engine
+from worker.runtime.cgroup_stats import host_cpu_busy_time
+
+_REBOOT_SAFE_POLICIES = ("always", "unless-stopped")
+
+
+class UsageCounters(msgspec.Struct, frozen=True, array_like=True):
+    """Holds CPU time in nanoseconds, and memory, network and disk I/O in bytes. All but `memory` are cumulative."""
+
+    cpu: int
+    memory: int
+    network: int = 0
+    disk: int = 0
+
+
+class DiskSpace(msgspec.Struct, frozen=True, array_like=True):
+    """Holds the used and free bytes of the file system that contains `--root`."""
+
+    used: int
+    free: int
+
+
+class StandaloneContainerCounts(msgspec.Struct, frozen=True, array_like=True):
+    """Counts the running containers outside services. `ending` is how many of them would not restart after a reboot."""
+
+    running: int
+    ending: int
+
+
+class UsageSample(msgspec.Struct, frozen=True):
+    """Holds one usage sample of a node, with `tasks` by task ID and `web` by service name.
+
+    `at` is in seconds on the node's monotonic clock. Earlier releases omit `disk`, `others` and `web`.
+    """
+
+    at: float
+    node: UsageCounters
+    tasks: dict[str, UsageCounters]
+    disk: DiskSpace | None = None
+    others: StandaloneContainerCounts | None = None
+    web: dict[str, HttpStats] = {}
+
+
+async def sample_node_usage(engine: Engine) -> UsageSample:
+    tasks = await sample_task_usage(engine)
+    disk = await asyncio.to_thread(_disk_space, engine.settings.root)
+    alone, web = count_standalone_containers(engine.containers.list()), await collect_http_stats(engine)
+    return UsageSample(
+        time.monotonic(), UsageCounters(host_cpu_busy_time(), _host_memory_used()), tasks, disk, alone, web
+    )
+
+
+async def sample_task_usage(engine: Engine, wanted: Collection[str] | None = None) -> dict[str, UsageCounters]:
+    """Return the counters of running tasks by task ID, limited to `wanted` if it is given."""
+    tasks = {}
+    for container in engine.containers.list():
+        task = container.labels.get(TASK_LABEL) if container.running else None
+        if task and (wanted is None or task in wanted):
+            try:
+                used = await engine.runtime.resource_usage(container.id)
+                networks = engine.networks.stats(container.id).values()
+            except NotFound:  # the container has just exited
+                continue
+            network = sum(counted["rx_bytes"] + counted["tx_bytes"] for counted in networks)
+            tasks[task] = UsageCounters(used.cpu, used.memory, network, used.disk)
+            await asyncio.sleep(0)  # yield to the event loop: there may be a thousand containers
+    return tasks
+
+
+def _disk_space(root: Path) -> DiskSpace:
+    found = os.statvfs(root)
+    return DiskSpace((found.f_blocks - found.f_bfree) * found.f_frsize, found.f_bavail * found.f_frsize)
+
+
+def count_standalone_containers(containers: Iterable[Container]) -> StandaloneContainerCounts:
+    running = [one for one in containers if one.running and TASK_LABEL not in one.labels]
+    return StandaloneContainerCounts(
+        len(running), sum(one.host.restart_policy.name not in _REBOOT_SAFE_POLICIES for one in running)
+    )
+
+
+def _host_memory_used() -> int:
+    """Return the host memory in use (total minus available), in bytes."""
+    lines = (line.split() for line in Path("/proc/meminfo").read_text().splitlines()[:3])
+    found = {name: int(kilobytes) << 10 for name, kilobytes, *_ in lines}
+    return found["MemTotal:"] - found["MemAvailable:"]

@@ -1,0 +1,134 @@
+"""Resolves device requests through CDI files: `--device vendor.com/class=name` and `--gpus`.
+
+`--gpus` is shorthand for the GPUs of whichever vendor has a CDI file on this host.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import structlog
+
+from common.errors import InvalidArgument, Unsupported
+from common.model.container import DeviceRequest
+from worker.engine.spec.devices import device_cgroup_rule, oci_device_node
+from worker.host.cdi import CdiMount, ContainerEdits, DeviceNode, discover_cdi_devices
+
+log = structlog.get_logger()
+_GPU_KINDS = {"nvidia": "nvidia.com/gpu", "amd": "amd.com/gpu"}
+
+
+def check_device_requests(requests: Iterable[DeviceRequest]) -> None:
+    """Reject requests that no CDI file could satisfy. Raises InvalidArgument, Unsupported."""
+    for request in requests:
+        if request.driver == "cdi":
+            for name in request.device_ids or ():
+                if not _is_qualified(name):
+                    raise InvalidArgument(f"invalid CDI device {name!r}: it looks like vendor.com/class=name")
+        elif request.driver not in ("", *_GPU_KINDS) or not any("gpu" in group for group in request.capabilities or ()):
+            raise Unsupported(f"{_no_driver_message(request)}: known are cdi, and GPUs of {' and '.join(_GPU_KINDS)}")
+
+
+def _is_qualified(name: str) -> bool:
+    kind, equals, device = name.partition("=")
+    return bool(equals and device) and kind.count("/") == 1 and all(kind.split("/"))
+
+
+def _no_driver_message(request: DeviceRequest) -> str:
+    capabilities = "[" + " ".join(f"[{' '.join(group)}]" for group in request.capabilities or ()) + "]"
+    return f'could not select device driver "{request.driver}" with capabilities: {capabilities}'
+
+
+def inject_devices(spec: dict[str, Any], requests: Sequence[DeviceRequest], folders: Sequence[str]) -> None:
+    """Apply the CDI edits of the requested devices to an OCI config. Raises InvalidArgument for unknown devices."""
+    if not requests:
+        return
+    found = discover_cdi_devices(folders)
+    for note in found.notes:
+        log.warning("a CDI file does not count as it is", reason=note)
+    done: list[ContainerEdits] = []
+    for name in dict.fromkeys(
+        name for request in requests for name in _requested_device_names(request, found.devices, folders)
+    ):
+        if name not in found.devices:
+            reason = "; ".join([f"no valid file in {', '.join(folders)} has it", *found.notes])
+            raise InvalidArgument(f"CDI device injection failed: unresolvable CDI devices {name}: {reason}")
+        for edits in found.devices[name]:
+            if not any(edits is other for other in done):
+                done.append(edits)
+                _apply_edits(spec, edits)
+
+
+def _requested_device_names(
+    request: DeviceRequest, known: Mapping[str, object], folders: Sequence[str]
+) -> Iterator[str]:
+    if request.driver == "cdi":
+        yield from request.device_ids or ()
+        return
+    kinds = [_GPU_KINDS[request.driver]] if request.driver else list(_GPU_KINDS.values())
+    kind = next((kind for kind in kinds if any(name.startswith(f"{kind}=") for name in known)), None)
+    if kind is None:
+        raise InvalidArgument(f"{_no_driver_message(request)}: no CDI file in {', '.join(folders)} describes a GPU")
+    ids = request.device_ids or (["all"] if request.count == -1 else map(str, range(request.count)))
+    yield from (name if _is_qualified(name) else f"{kind}={name}" for name in ids)
+
+
+def _apply_edits(spec: dict[str, Any], edits: ContainerEdits) -> None:
+    """Apply CDI edits as the reference implementation does (container-device-interface, pkg/cdi/container-edits.go)."""
+    process, linux = spec["process"], spec["linux"]
+    named = {text.partition("=")[0] for text in edits.env}
+    process["env"] = [text for text in process["env"] if text.partition("=")[0] not in named] + edits.env
+    groups = [*process["user"].get("additionalGids", ()), *filter(None, edits.additional_gids)]
+    process["user"]["additionalGids"] = list(dict.fromkeys(groups))
+    for device in edits.device_nodes:
+        made = _build_device_node(device, process["user"])
+        linux["devices"] = [*(other for other in linux["devices"] if other["path"] != made["path"]), made]
+        if made["type"] in ("b", "c") and device.permissions != "none":
+            linux["resources"]["devices"].append(
+                device_cgroup_rule(made["type"], made["major"], made["minor"], device.permissions or "rwm")
+            )
+    if edits.mounts:
+        _add_mounts(spec, edits.mounts)
+    for hook in edits.hooks:
+        shape = {"path": hook.path, "args": hook.args, "env": hook.env, "timeout": hook.timeout}
+        kept = {name: value for name, value in shape.items() if value}
+        spec.setdefault("hooks", {}).setdefault(hook.hook_name, []).append(kept)
+    if edits.intel_rdt:
+        linux["intelRdt"] = edits.intel_rdt
+
+
+def _build_device_node(device: DeviceNode, user: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the OCI device node, owned by the container's user unless the CDI file says otherwise.
+
+    Raises InvalidArgument if it needs a host device that is missing.
+    """
+    made: dict[str, Any] = {"type": device.type, "major": device.major, "minor": device.minor}
+    if not (device.type == "p" or (device.type and device.major)):
+        path = os.path.realpath(device.host_path or device.path)
+        made = {"type": "p"} if Path(path).is_fifo() else oci_device_node(path, device.path)
+    return made | {
+        "path": str(Path(device.path)),
+        "fileMode": 0o666 if device.file_mode is None else device.file_mode,
+        "uid": user["uid"] if device.uid is None else device.uid,
+        "gid": user["gid"] if device.gid is None else device.gid,
+    }
+
+
+def _add_mounts(spec: dict[str, Any], mounts: Sequence[CdiMount]) -> None:
+    """Add CDI mounts, replacing those with the same destination. Parents are sorted first, so that no mount hides another."""
+    made = {
+        os.path.normpath(mount.container_path): {
+            "destination": mount.container_path,
+            "source": mount.host_path,
+            "type": mount.type or "bind",
+            "options": mount.options or ["rbind", "ro"],
+        }
+        for mount in mounts
+    }
+    kept = [mount for mount in spec["mounts"] if os.path.normpath(mount["destination"]) not in made]
+    spec["mounts"] = sorted(
+        [*kept, *made.values()], key=lambda mount: os.path.normpath(mount["destination"]).count("/")
+    )

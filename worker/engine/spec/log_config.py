@@ -1,0 +1,169 @@
+"""Validates log drivers and their options. worker/runtime writes, rotates and reads the files, and worker/runtime/logdrivers
+forwards lines.
+
+With any driver except none, the node keeps a local log, which `docker logs` reads.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import NamedTuple
+
+import msgspec
+
+from common.errors import InvalidArgument
+from common.model.container import LogConfig
+from common.settings import Settings
+from common.text.regexes import RegexSet, check_regex
+from worker.engine.container.container import Container
+from worker.runtime.logdrivers.base import LogSource, bool_option
+from worker.runtime.logdrivers.registry import LOG_DRIVERS
+
+_COMMON_OPTIONS = ("mode", "max-buffer-size")
+_ATTRIBUTE_OPTIONS = ("labels", "labels-regex", "env", "env-regex", "tag")
+_ROTATION_OPTIONS = ("max-size", "max-file", "compress")
+_CACHE_OPTIONS = ("cache-disabled", "cache-max-size", "cache-max-file", "cache-compress")
+_OPTIONS_BY_DRIVER: dict[str, tuple[str, ...]] = {
+    "json-file": (*_ROTATION_OPTIONS, *_ATTRIBUTE_OPTIONS, *_COMMON_OPTIONS),
+    "local": (*_ROTATION_OPTIONS, *_ATTRIBUTE_OPTIONS, *_COMMON_OPTIONS),
+    "none": (),
+    **{
+        name: (*options, *_ATTRIBUTE_OPTIONS, *_CACHE_OPTIONS, *_COMMON_OPTIONS)
+        for name, (_, options) in LOG_DRIVERS.items()
+    },
+}
+_SIZE_PATTERN = re.compile(r"(\d+)(?:([kmgt])i?b?|b)?", re.IGNORECASE)
+_UNIT_SHIFTS = {"": 0, "k": 10, "m": 20, "g": 30, "t": 40}
+_MAX_TAG_COST = 1_000_000  # template evaluation budget, a few milliseconds
+TAG_FIELDS = ("ID", "FullID", "Name", "ImageID", "ImageFullID", "ImageName", "DaemonName", "Command")
+_CONTROL_CHARS = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]+")  # a line break would start a new message
+_LOCAL_MAX_SIZE, _LOCAL_MAX_FILES = 20 << 20, 5  # defaults of Docker's local driver
+
+
+class LogLimits(NamedTuple):
+    """Holds rotation limits: `size` in bytes per file (-1 for unlimited), `files` including the current one, `compress` for the rest."""
+
+    size: int = -1
+    files: int = 1
+    compress: bool = False
+
+
+def complete_log_config(wanted: LogConfig, settings: Settings) -> LogConfig:
+    """Validate a log config and apply the daemon's default driver and, for that driver, its default options. Raises InvalidArgument."""
+    config = msgspec.structs.replace(wanted, type=wanted.type or settings.log_driver)
+    if config.type == settings.log_driver != "none":
+        config = msgspec.structs.replace(config, config={**settings.log_opts, **wanted.config})
+    if config.type not in _OPTIONS_BY_DRIVER:
+        raise InvalidArgument(f"logger: no log driver named '{config.type}' is registered")
+    for name, value in config.config.items():
+        if name not in _OPTIONS_BY_DRIVER[config.type]:
+            raise InvalidArgument(f"unknown log opt '{name}' for {config.type} log driver")
+        _check_option(name, value)
+    if config.type in LOG_DRIVERS:
+        LOG_DRIVERS[config.type][0](LogSource(id="", name=""), config.config)  # each driver validates its own options
+    limits = log_limits(config)
+    if limits.compress and (limits.files < 2 or limits.size < 0):
+        raise InvalidArgument("compress cannot be true when max-file is less than 2 or max-size is not set")
+    return config
+
+
+def _check_option(name: str, value: str) -> None:
+    if _CONTROL_CHARS.search(value):
+        raise InvalidArgument(
+            f"invalid log opt {name}={value!r}: it may not have line breaks and other control characters"
+        )
+    name = name.removeprefix("cache-")
+    if name == "max-size" and value != "-1":
+        _parse_size(value)
+    elif name == "max-file" and not (value.isdecimal() and int(value) >= 1):
+        raise InvalidArgument(f"max-file must be a positive number, not {value!r}")
+    elif name in ("compress", "disabled"):
+        bool_option({name: value}, name)
+    elif name == "mode" and value not in ("blocking", "non-blocking"):
+        raise InvalidArgument(f"logger: logging mode not supported: {value}: use blocking or non-blocking")
+    elif name == "max-buffer-size":
+        _parse_size(value)
+    elif name == "tag" and "{{" in value:
+        _check_tag(value)
+    elif name.endswith("-regex"):
+        try:
+            check_regex(value)
+        except InvalidArgument as error:
+            raise InvalidArgument(f"invalid log opt {name}={value}: {error}") from None
+
+
+def log_limits(config: LogConfig) -> LogLimits:
+    """Return the rotation limits. `config` must have its defaults applied."""
+    options = {name.removeprefix("cache-"): value for name, value in config.config.items()}
+    local = config.type != "json-file"
+    size = options.get("max-size", "")
+    default = _LOCAL_MAX_SIZE if local else -1
+    return LogLimits(
+        size=-1 if size == "-1" else _parse_size(size) if size else default,
+        files=int(options.get("max-file", _LOCAL_MAX_FILES if local else 1)),
+        compress=bool_option(options, "compress"),
+    )
+
+
+def is_log_readable(config: LogConfig) -> bool:
+    """Return whether `docker logs` can read the log."""
+    return config.type != "none" and not bool_option(config.config, "cache-disabled")
+
+
+def expand_tag(text: str, fields: Mapping[str, str]) -> str:
+    """Render a tag template such as "{{.Name}}/{{.ID}}" with `fields`. Raises InvalidArgument."""
+    if "{{" not in text:
+        return text
+    # imported lazily, as most containers have no template
+    from common.template import DOCKER_FUNCTIONS, Rules, Template
+
+    return _CONTROL_CHARS.sub(" ", Template(text, Rules(DOCKER_FUNCTIONS, _MAX_TAG_COST, strict=True)).render(fields))
+
+
+def _check_tag(text: str) -> None:
+    from common.template import TemplateArgumentError
+
+    with suppress(TemplateArgumentError):  # depends on field values, which are known only at start
+        expand_tag(text, dict.fromkeys(TAG_FIELDS, ""))
+
+
+def _parse_size(text: str) -> int:
+    found = _SIZE_PATTERN.fullmatch(text.strip())
+    if found is None or int(found[1]) == 0:
+        raise InvalidArgument(f"invalid log size {text!r}: it looks like 10m")
+    return int(found[1]) << _UNIT_SHIFTS[(found[2] or "").lower()]
+
+
+def log_attributes(container: Container) -> dict[str, str]:
+    """Return the labels and variables selected by the log options labels, labels-regex, env and env-regex."""
+    config = container.config
+    environment = dict(entry.split("=", 1) for entry in config.env if "=" in entry)
+    return _select_attributes(container, "labels", config.labels) | _select_attributes(container, "env", environment)
+
+
+def _select_attributes(container: Container, option: str, values: dict[str, str]) -> dict[str, str]:
+    options = container.host.log_config.config
+    names = options.get(option, "").split(",")
+    try:
+        expressions = RegexSet(filter(None, [options.get(f"{option}-regex")]))
+        return {k: v for k, v in values.items() if k in names or expressions.matches(k)}
+    except InvalidArgument:  # the regular expression took too long
+        return {k: v for k, v in values.items() if k in names}
+
+
+def log_tag(container: Container, default: str = "") -> str:
+    """Return the container's expanded `tag` log option."""
+    record = container.record
+    fields = {
+        "ID": record.id[:12],
+        "FullID": record.id,
+        "Name": record.name,
+        "ImageID": record.image_id.removeprefix("sha256:")[:12],
+        "ImageFullID": record.image_id,
+        "ImageName": record.image,
+        "DaemonName": "docker",
+        "Command": " ".join(record.command),
+    }
+    return expand_tag(container.host.log_config.config.get("tag", default), fields)

@@ -1,0 +1,112 @@
+"""Reads Container Device Interface (CDI) specs, in which vendors describe what a container needs in order to use each device."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Annotated, Any, Literal
+
+import msgspec
+
+from common.api.parse import parse_json
+from common.errors import InvalidArgument
+
+HookName = Literal["prestart", "createRuntime", "createContainer", "startContainer", "poststart", "poststop"]
+
+
+class _CdiStruct(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+    """Serves as the base of all CDI structs. Unknown fields are reported as warnings."""
+
+
+class DeviceNode(_CdiStruct, frozen=True, kw_only=True):
+    """Describes a device node. An omitted type or number is taken from the host's node. `permissions` is a subset of "rwm", or "none"."""
+
+    path: str
+    host_path: str = ""
+    type: Literal["", "b", "c", "u", "p"] = ""
+    major: int = 0
+    minor: int = 0
+    permissions: Annotated[str, msgspec.Meta(pattern=r"^([rwm]*|none)$")] = ""
+    file_mode: int | None = None
+    uid: int | None = None
+    gid: int | None = None
+
+
+class CdiMount(_CdiStruct, frozen=True, kw_only=True):
+    host_path: str
+    container_path: str
+    options: list[str] = []
+    type: str = ""
+
+
+class CdiHook(_CdiStruct, frozen=True, kw_only=True):
+    hook_name: HookName
+    path: str
+    args: list[str] = []
+    env: list[str] = []
+    timeout: int | None = None
+
+
+class ContainerEdits(_CdiStruct, frozen=True, kw_only=True):
+    env: list[str] = []
+    device_nodes: list[DeviceNode] = []
+    mounts: list[CdiMount] = []
+    hooks: list[CdiHook] = []
+    additional_gids: list[int] = []
+    intel_rdt: dict[str, Any] = {}
+
+
+class CdiDevice(_CdiStruct, frozen=True, kw_only=True):
+    name: str
+    container_edits: ContainerEdits = ContainerEdits()
+    annotations: dict[str, str] = {}
+
+
+class CdiFile(_CdiStruct, frozen=True, kw_only=True):
+    cdi_version: str = ""
+    kind: str
+    devices: list[CdiDevice] = []
+    container_edits: ContainerEdits = ContainerEdits()
+    annotations: dict[str, str] = {}
+
+
+class CdiDevices(msgspec.Struct, frozen=True):
+    """Holds the container edits for each device by fully qualified name. `notes` are warnings about what was ignored, and why."""
+
+    devices: dict[str, list[ContainerEdits]] = {}
+    notes: list[str] = []
+
+
+def discover_cdi_devices(folders: Iterable[str]) -> CdiDevices:
+    """Load the CDI specs.
+
+    Later directories take precedence. A device that is defined twice in one directory is ambiguous and is ignored.
+    """
+    found, origins, doubted = CdiDevices(), dict[str, Path](), set[str]()
+    for folder in dict.fromkeys(folders):
+        for path in sorted(Path(folder).glob("*.*")):
+            if path.suffix not in (".json", ".yaml", ".yml") or (file := _read_spec(path, found.notes)) is None:
+                continue
+            for device in file.devices:
+                name = f"{file.kind}={device.name}"
+                if name in origins and origins[name].parent == path.parent:
+                    doubted.add(name)
+                    found.notes.append(f"{name} is in {origins[name]} and in {path}, so neither counts")
+                origins[name] = path
+                found.devices[name] = [file.container_edits, device.container_edits]
+    for name in doubted:
+        del found.devices[name]
+    return found
+
+
+def _read_spec(path: Path, notes: list[str]) -> CdiFile | None:
+    unknown: list[str] = []
+    try:
+        data = msgspec.json.encode(msgspec.yaml.decode(path.read_bytes()))
+        file = parse_json(data, CdiFile, unknown)
+    except (OSError, TypeError, msgspec.MsgspecError, InvalidArgument) as error:
+        notes.append(f"{path} cannot be read: {str(error).removeprefix('invalid request: ')}")
+        return None
+    if unknown:
+        notes.append(f"{path} asks for what Shoal does not know, and containers do not get: {', '.join(unknown)}")
+    return file

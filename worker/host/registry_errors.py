@@ -1,0 +1,78 @@
+"""Translates a registry's error responses into errors with Docker's messages."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from common.errors import Forbidden, InvalidArgument, NotFound, ShoalError, TooLarge, Unauthorized, Unavailable
+from common.text.image_reference import Reference
+
+_CODE_BY_STATUS = {401: "UNAUTHORIZED", 403: "DENIED", 429: "TOOMANYREQUESTS"}
+_DEFAULT_MESSAGES = {
+    "UNAUTHORIZED": "authentication required",
+    "DENIED": "requested access to the resource is denied",
+    "TOOMANYREQUESTS": "the registry wants fewer requests: try again later",
+}
+
+
+class RegistryError(Exception):
+    """Represents an error response from a registry. `code` is an OCI distribution error code, or ""."""
+
+    def __init__(self, status: int, body: bytes, url: str, *, scope_lacks: bool = False) -> None:
+        self.status = status
+        self.url = url
+        self.retry_after = ""
+        self.code, message = _parse_first_error(body)
+        if scope_lacks and self.code in ("", "UNAUTHORIZED"):
+            self.code, message = "DENIED", ""
+        self.code = self.code or _CODE_BY_STATUS.get(status, "")
+        self.message = message or _DEFAULT_MESSAGES.get(self.code, f"the registry answered {status} at {url}")
+        super().__init__(self.text)
+
+    @property
+    def text(self) -> str:
+        """Return the error in Docker's format, such as "manifest unknown: manifest unknown"."""
+        return f"{self.code.lower().replace('_', ' ')}: {self.message}" if self.code else self.message
+
+
+def _parse_first_error(body: bytes) -> tuple[str, str]:
+    try:
+        found: Any = msgspec.json.decode(body)
+        error = found["errors"][0]
+        return str(error.get("code", "")), str(error.get("message") or "")
+    except (msgspec.MsgspecError, LookupError, TypeError, AttributeError):
+        return "", ""
+
+
+class PullDenied(NotFound):
+    """Signals that a pull was denied, and might succeed with other credentials."""
+
+
+def pull_error(refusal: RegistryError, reference: Reference) -> ShoalError:
+    """Convert an error from pulling `reference`. The result is never a 401, which would make Docker's client prompt for credentials."""
+    about = ("image", reference.familiar)
+    if refusal.code in ("DENIED", "UNAUTHORIZED"):
+        return PullDenied(
+            f"pull access denied for {reference.familiar_name}, repository does not exist or may require "
+            f"'docker login': {refusal.text}",
+            about,
+        )
+    if refusal.code == "NAME_UNKNOWN":
+        return NotFound(f"repository {reference.familiar_name} not found: {refusal.text}", about)
+    if refusal.status == 404:
+        text = refusal.text if refusal.code else "manifest unknown: manifest unknown"
+        return NotFound(f"manifest for {reference.familiar} not found: {text}", about)
+    return translate_registry_error(refusal)
+
+
+def translate_registry_error(refusal: RegistryError) -> ShoalError:
+    """Convert an error from any other operation, keeping the registry's message."""
+    if refusal.status == 429 or refusal.status >= 500:
+        return Unavailable(refusal.text)
+    kinds = {401: Unauthorized, 403: Forbidden, 404: NotFound, 413: TooLarge}
+    kind = kinds.get(refusal.status, InvalidArgument)
+    if refusal.code == "DENIED":
+        kind = Forbidden
+    return kind(refusal.text)

@@ -1,0 +1,88 @@
+"""Fetches user-supplied URLs, without letting redirects reach this host's own services."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from aiohttp import ClientError, ClientResponse, ClientSession, ClientTimeout, TCPConnector, ThreadedResolver
+from aiohttp.abc import ResolveResult
+from yarl import URL
+
+from common.errors import InvalidArgument, NotFound
+from common.net import tls_trust
+from common.net.error_messages import describe_request_error
+from common.net.local_addresses import is_local_address
+from worker.host.proxy_env import proxy_for_url
+
+REDIRECT_STATUSES = (301, 302, 303, 307, 308)
+_TIMEOUT = ClientTimeout(total=None, sock_connect=30, sock_read=60)
+_MAX_REDIRECTS = 10
+
+
+@asynccontextmanager
+async def fetch_url(url: str, failed: str) -> AsyncIterator[ClientResponse]:
+    """Yield the response to a GET request. Raises InvalidArgument or NotFound, with `failed` as the message prefix."""
+    try:
+        async with _follow_redirects(url) as response:
+            if response.status != 200:
+                kind = NotFound if response.status == 404 else InvalidArgument
+                raise kind(f"{failed}: the server answered {response.status}")
+            yield response
+    except (ClientError, TimeoutError) as error:
+        raise InvalidArgument(f"{failed}: {describe_request_error(error)}") from None
+
+
+@asynccontextmanager
+async def _follow_redirects(url: str) -> AsyncIterator[ClientResponse]:
+    """Follow redirects, choosing the proxy for each URL, and yield the final response. Raises ClientError or TimeoutError.
+
+    To prevent SSRF, a redirect may point to this host only if the original URL did.
+    """
+    names, target = _GuardedResolver(), URL(url)
+    async with ClientSession(
+        timeout=_TIMEOUT, connector=TCPConnector(ssl=tls_trust.system_client_context(), resolver=names)
+    ) as session:
+        outside = not await names.resolves_to_local(target)
+        for _ in range(_MAX_REDIRECTS):
+            async with session.get(target, proxy=proxy_for_url(target), allow_redirects=False) as response:
+                place = response.headers.get("Location", "")
+                if response.status not in REDIRECT_STATUSES or not place:
+                    yield response
+                    return
+                target = response.url.join(URL(place))
+            if outside:
+                _reject_local_address(target.host or "")
+                names.checked = proxy_for_url(target) is None  # with a proxy, only the proxy's name is resolved
+        raise ClientError(f"it redirects more than {_MAX_REDIRECTS} times")
+
+
+class _GuardedResolver(ThreadedResolver):
+    """Resolves host names. While `checked` is set, it rejects those that resolve to this host."""
+
+    checked = False
+
+    async def resolve(
+        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
+    ) -> list[ResolveResult]:
+        found = await super().resolve(host, port, family)
+        if self.checked:
+            for one in found:
+                _reject_local_address(one["host"])
+        return found
+
+    async def resolves_to_local(self, target: URL) -> bool:
+        try:
+            found = await self.resolve(target.host or "", target.port or 0, socket.AF_UNSPEC)
+        except OSError:  # a proxy may be able to resolve it
+            return False
+        return any(is_local_address(one["host"]) for one in found)
+
+
+def _reject_local_address(host: str) -> None:
+    """Raise ClientError if `host` is an address of this host."""
+    if is_local_address(host):
+        raise ClientError(
+            f"it redirects to {host}, which is this machine's own: give that address itself if you mean it"
+        )

@@ -1,0 +1,68 @@
+"""Bundles the components of the image store and provides the single code path that adds an image."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import msgspec
+
+from worker.host.events import EventBus
+from worker.images.blobs import BlobStore
+from worker.images.catalog import CommitSource, ImageCatalog, ImageRecord, StoredImage
+from worker.images.config import CONFIG_TYPE, Descriptor, Manifest, digest_of, parse_config, parse_manifest
+from worker.images.garbage import GarbageCollector
+from worker.images.layers import Layer, LayerStore
+from worker.images.layout import StorageLayout
+from worker.images.pins import PinRegistry, PinSet
+from worker.images.rootfs import RootfsManager
+
+
+@dataclass(frozen=True)
+class ImageComponents:
+    layout: StorageLayout
+    events: EventBus
+    pins: PinRegistry
+    blobs: BlobStore
+    layers: LayerStore
+    catalog: ImageCatalog
+    roots: RootfsManager
+    garbage: GarbageCollector
+
+    async def add_image(
+        self,
+        hold: PinSet,
+        config: bytes,
+        layers: Sequence[Layer],
+        *,
+        parent: str = "",
+        manifest: bytes = b"",
+        committed: CommitSource | None = None,
+    ) -> StoredImage:
+        """Create an image from a config and its layers, or return the existing image with that config.
+
+        Blobs are written first and the record last. A supplied `manifest` is kept only if it lists exactly the stored layer
+        blobs.
+        """
+        image = digest_of(config)
+        if image in self.catalog:
+            return self.catalog[image]
+        if not manifest or not _manifest_matches_layers(manifest, layers):
+            manifest = _encode_manifest(image, config, layers)
+        await self.blobs.put(hold, config)
+        kept = await self.blobs.put(hold, manifest)
+        record = ImageRecord(id=image, manifest=kept, parent=parent, committed=committed)
+        stored = StoredImage(record, parse_config(config), parse_manifest(manifest))
+        self.catalog.add(stored)
+        return stored
+
+
+def _manifest_matches_layers(manifest: bytes, layers: Sequence[Layer]) -> bool:
+    named = parse_manifest(manifest).layers
+    return [layer.digest for layer in named] == [layer.digest for layer in layers]
+
+
+def _encode_manifest(image: str, config: bytes, layers: Sequence[Layer]) -> bytes:
+    blobs = [Descriptor(media_type=layer.media_type, digest=layer.digest, size=layer.blob_size) for layer in layers]
+    described = Descriptor(media_type=CONFIG_TYPE, digest=image, size=len(config))
+    return msgspec.json.encode(Manifest(config=described, layers=blobs))

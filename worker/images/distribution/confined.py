@@ -1,0 +1,45 @@
+"""Prevents registry requests made for non-admin users from reaching this node's own addresses, unless an admin has listed the registry."""
+
+from __future__ import annotations
+
+import errno
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any
+
+from common.auth import caller
+from common.auth.caller import DEPLOY, VIEW
+from common.net.local_addresses import is_local_address
+
+_task_confined: ContextVar[bool] = ContextVar("wanted", default=False)
+
+
+class LocalAddressError(OSError):
+    """The destination is one of this node's own addresses."""
+
+
+def is_confined() -> bool:
+    """Return whether the current request is for a user with the deploy or view role, or for a confined task."""
+    return _task_confined.get() or caller.current().role in (DEPLOY, VIEW)
+
+
+@contextmanager
+def task_confinement(*, confined: bool) -> Iterator[None]:
+    """Set whether registry requests in the block are made for a confined user's task."""
+    token = _task_confined.set(confined)
+    try:
+        yield
+    finally:
+        _task_confined.reset(token)
+
+
+def external_socket_factory(address: tuple[Any, ...]) -> socket.socket:
+    """Create a socket for aiohttp, checking the address after DNS resolution. Raises LocalAddressError."""
+    family, kind, protocol, _, place = address
+    if is_local_address(str(place[0])):
+        raise LocalAddressError(
+            errno.EACCES, "is this node itself, whose registries only admins name, by its setting insecure-registries"
+        )
+    return socket.socket(family, kind, protocol)

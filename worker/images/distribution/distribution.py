@@ -1,0 +1,141 @@
+"""Provides the node's single entry point for pull, push and other registry operations."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from typing import Any
+
+from common.aio.backoff import Backoff
+from common.api.filters import Filters
+from common.errors import NotFound, Unavailable
+from common.settings import Settings
+from common.text.image_reference import Reference
+from worker.host.registry_errors import RegistryError, pull_error
+from worker.images.config import parse_config
+from worker.images.distribution.credentials import ANONYMOUS, Credentials
+from worker.images.distribution.media import INDEX_TYPES
+from worker.images.distribution.origin import ClusterRegistry
+from worker.images.distribution.platforms import Platform
+from worker.images.distribution.progress import ProgressMessage, stream_progress
+from worker.images.distribution.pull import Puller, matches_platform, parse_image_index, parse_image_manifest
+from worker.images.distribution.push import Pusher
+from worker.images.distribution.repository import open_repository
+from worker.images.distribution.search import search_registry
+from worker.images.distribution.transport import RegistryTransport
+from worker.images.p2p.sharing import BlobSharing
+from worker.images.store import LocalImages
+
+_DESCRIBE_TIMEOUT = 3.0  # seconds; applies only if the image exists locally
+_UNRESPONSIVE_BACKOFF = 3.0, 30.0  # initial and maximum seconds to skip an unresponsive registry
+
+
+class Distribution:
+    """Performs registry operations. No connections stay open while it is idle."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        images: LocalImages,
+        sharing: BlobSharing | None = None,
+        own: ClusterRegistry | None = None,
+    ) -> None:
+        self._images = images
+        self._cluster_registry = own
+        self._unresponsive: dict[str, tuple[float, Backoff]] = {}  # registry → (skip until, backoff)
+        self._transport = RegistryTransport(settings)
+        self._puller = Puller(images, self._transport, sharing or BlobSharing(settings, images.components), own)
+        self._pusher = Pusher(images, self._transport, own)
+
+    def pull(
+        self, reference: Reference, credentials: Credentials = ANONYMOUS, *, platform: str = "", every_tag: bool = False
+    ) -> AsyncGenerator[ProgressMessage, None]:
+        """Pull an image, yielding Docker's progress messages. Closing the generator cancels the pull, which can resume later."""
+        return stream_progress(
+            lambda progress: self._puller.pull(reference, credentials, progress, platform=platform, every_tag=every_tag)
+        )
+
+    async def pull_quietly(
+        self, reference: Reference, credentials: Credentials = ANONYMOUS, *, platform: str = ""
+    ) -> None:
+        """Pull an image and discard the progress messages."""
+        async with aclosing(self.pull(reference, credentials, platform=platform)) as messages:
+            async for _ in messages:
+                pass
+
+    def push(
+        self, reference: Reference, credentials: Credentials, platform: Platform | None = None
+    ) -> AsyncGenerator[ProgressMessage, None]:
+        """Push one tag, or every tag of the repository if the reference has none.
+
+        Raises NotFound immediately if a tag is missing or its image does not match `platform`.
+        """
+        tags = self._images.components.catalog.repository_tags(reference.familiar_name)
+        if not tags:
+            raise NotFound(
+                f"An image does not exist locally with the tag: {reference.familiar_name}",
+                ("image", reference.familiar),
+            )
+        if reference.tag and str(reference) not in map(str, tags):
+            raise NotFound(f"tag does not exist: {reference.familiar}", ("image", reference.familiar))
+        chosen = [reference] if reference.tag else tags
+        if other := [tag for tag in chosen if platform and not matches_platform(self._images.find(str(tag)), platform)]:
+            raise NotFound(
+                f"image with reference {other[0].familiar} was found but does not provide the specified platform ({platform})"
+            )
+        return stream_progress(lambda progress: self._pusher.push(chosen, credentials, progress))
+
+    async def describe(self, reference: Reference, credentials: Credentials) -> dict[str, Any]:
+        """Return the descriptor and platforms of a reference at its registry, for GET /distribution/{name}/json.
+
+        Clients call this for every service, so if the image exists locally, an unresponsive registry gets a short timeout and a
+        backoff. The cluster's own registry is exempt.
+        """
+        reference = reference.with_default_tag()
+        domain = reference.domain
+        if (
+            self._cluster_registry is not None and self._cluster_registry.serves_domain(domain)
+        ) or not self._exists_locally(reference):
+            return await self._describe(reference, credentials)
+        until, pause = self._unresponsive.get(domain) or (0.0, Backoff(*_UNRESPONSIVE_BACKOFF))
+        if time.monotonic() < until:
+            raise Unavailable(f"registry {domain} did not answer a moment ago: try again later")
+        try:
+            async with asyncio.timeout(_DESCRIBE_TIMEOUT):
+                found = await self._describe(reference, credentials)
+        except (TimeoutError, Unavailable) as error:
+            self._unresponsive[domain] = time.monotonic() + pause.next_delay(), pause
+            raise Unavailable(str(error) or f"registry {domain} does not answer in time") from None
+        self._unresponsive.pop(domain, None)
+        return found
+
+    def _exists_locally(self, reference: Reference) -> bool:
+        try:
+            return bool(self._images.find(str(reference)))
+        except NotFound:
+            return False
+
+    async def _describe(self, reference: Reference, credentials: Credentials) -> dict[str, Any]:
+        try:
+            async with open_repository(self._transport, reference, credentials) as repository:
+                found = await repository.fetch_manifest(reference.digest or reference.tag)
+                if found.media_type in INDEX_TYPES:
+                    offered = [entry.platform for entry in parse_image_index(found).manifests]
+                    shown = [_platform_fields(p.os, p.architecture, p.variant) for p in offered]
+                else:
+                    config = parse_config(await repository.fetch_small_blob(parse_image_manifest(found).config.digest))
+                    shown = [_platform_fields(config.os, config.architecture, config.variant)]
+        except RegistryError as refusal:
+            raise pull_error(refusal, reference) from None
+        descriptor = {"mediaType": found.media_type, "digest": found.digest, "size": len(found.data)}
+        return {"Descriptor": descriptor, "Platforms": shown}
+
+    async def search(self, term: str, credentials: Credentials, filters: Filters, limit: int) -> list[dict[str, Any]]:
+        return await search_registry(self._transport, term, credentials, filters, limit)
+
+
+def _platform_fields(os: str, architecture: str, variant: str) -> dict[str, str]:
+    fields = {"architecture": architecture, "os": os, "variant": variant}
+    return {key: value for key, value in fields.items() if value}

@@ -1,0 +1,128 @@
+"""Determines a registry's endpoints, mirrors and TLS settings, without opening connections."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+import ssl
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+from common.errors import InvalidArgument
+from common.net import tls_trust
+from common.net.registry_address import parse_mirrors
+from common.settings import Settings
+from common.text.image_reference import DEFAULT_DOMAIN, DOCKER_HUB_HOST, registry_domain
+
+
+class RegistryEndpoint(NamedTuple):
+    """Identifies a registry base URL, with no trailing slash. `verify` enables certificate verification."""
+
+    url: str
+    verify: bool
+    mirror: bool = False
+
+    @property
+    def host(self) -> str:
+        return self.url.partition("://")[2].split("/")[0]
+
+
+def registry_host(address: str) -> str:
+    """Return the host and port to contact for a user-supplied registry address."""
+    registry = registry_domain(address)
+    return DOCKER_HUB_HOST if registry == DEFAULT_DOMAIN else registry
+
+
+def registry_endpoints(domain: str, settings: Settings, *, push: bool = False) -> list[RegistryEndpoint]:
+    """Return the endpoints in the order to try them. Mirrors are skipped for pushes."""
+    first = () if push else _mirror_endpoints(domain, settings)
+    return [*first, *_direct_endpoints(registry_host(domain), settings.insecure_registries)]
+
+
+def _mirror_endpoints(domain: str, settings: Settings) -> Iterator[RegistryEndpoint]:
+    for of, url in parse_mirrors(settings.registry_mirrors):
+        if registry_host(of) == registry_host(domain):
+            secure = not is_insecure(RegistryEndpoint(url, True).host, settings.insecure_registries)
+            yield RegistryEndpoint(url, secure, True)
+
+
+def _direct_endpoints(host: str, insecure: Sequence[str]) -> Iterator[RegistryEndpoint]:
+    if is_insecure(host, insecure):
+        yield RegistryEndpoint(f"https://{host}", False)
+        yield RegistryEndpoint(f"http://{host}", False)
+    else:
+        yield RegistryEndpoint(f"https://{host}", True)
+
+
+def is_insecure(host: str, insecure: Sequence[str]) -> bool:
+    """Return whether the host is a loopback address or is listed in insecure-registries."""
+    name = _strip_port(host)
+    return name == "localhost" or is_listed_insecure(host, insecure) or bool((at := _parse_ip(name)) and at.is_loopback)
+
+
+def is_listed_insecure(host: str, insecure: Sequence[str]) -> bool:
+    """Return whether `insecure` lists the host by name, by name and port, or by CIDR range."""
+    name = _strip_port(host)
+    address = _parse_ip(name)
+    return (
+        host in insecure
+        or name in insecure
+        or any(address in network for network in _insecure_networks(insecure) if address)
+    )
+
+
+def _strip_port(host: str) -> str:
+    return re.sub(r":\d+$", "", host).strip("[]")
+
+
+def _parse_ip(name: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+    try:
+        return ipaddress.ip_address(name)
+    except ValueError:
+        return None
+
+
+def _insecure_networks(insecure: Sequence[str]) -> Iterator[ipaddress.IPv4Network | ipaddress.IPv6Network]:
+    for text in insecure:
+        if "/" in text:
+            try:
+                yield ipaddress.ip_network(text)
+            except ValueError:
+                raise InvalidArgument(f"the setting insecure-registries has {text!r}, which is no network") from None
+
+
+def ssl_context_for(endpoint: RegistryEndpoint, folder: Path) -> ssl.SSLContext | Literal[False]:
+    """Return aiohttp's `ssl` argument for an endpoint.
+
+    `folder`/HOST:PORT may contain CA certificates (*.crt) and client certificates (NAME.cert with NAME.key).
+    """
+    own = _certificate_dir(endpoint, folder)
+    if not own.is_dir():
+        return tls_trust.system_client_context() if endpoint.verify else False
+    context = tls_trust.create_client_context()
+    try:
+        for file in sorted(own.glob("*.crt")):
+            context.load_verify_locations(file)
+        for file in sorted(own.glob("*.cert")):
+            key = file.with_suffix(".key")
+            if not key.exists():
+                raise InvalidArgument(f"the certificate {file} lacks its key, {key.name}; those of CAs end in .crt")
+            context.load_cert_chain(file, key)
+    except (ssl.SSLError, OSError) as error:
+        raise InvalidArgument(f"the certificates in {own} cannot be used: {error}") from None
+    if not endpoint.verify:
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return context
+
+
+def _certificate_dir(endpoint: RegistryEndpoint, folder: Path) -> Path:
+    """Return the endpoint's certificate directory. For port 443, its name may omit the port."""
+    bare = endpoint.host.removesuffix(":443")
+    found = (folder / name for name in (endpoint.host, bare, f"{bare}:443"))
+    return next(filter(Path.is_dir, found), folder / endpoint.host)
+
+
+def has_client_certificate(endpoint: RegistryEndpoint, folder: Path) -> bool:
+    """Return whether a client certificate is configured for the registry."""
+    return any(_certificate_dir(endpoint, folder).glob("*.cert"))

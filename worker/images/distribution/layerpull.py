@@ -1,0 +1,167 @@
+"""Downloads and extracts a layer concurrently. Pulls that need the same blob share one download."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator
+
+from common.errors import NoSpace, ShoalError, leaf_exceptions
+from worker.host.registry_errors import RegistryError, translate_registry_error
+from worker.images.components import ImageComponents
+from worker.images.config import Descriptor
+from worker.images.distribution.origin import PullSource
+from worker.images.distribution.progress import ProgressReporter
+from worker.images.layers import DigestMismatch, Layer
+from worker.images.p2p.partial_blob import PartialBlob
+from worker.images.p2p.sharing import BlobSharing
+from worker.images.p2p.source import ClusterBlobSource
+from worker.images.pins import PinSet
+
+MAX_EXTRA_EXTRACTIONS = 2  # layers that may be extracting in addition to those downloading
+
+
+class LayerPuller:
+    """Limits and deduplicates layer downloads across all pulls of a store.
+
+    The next downloads start while earlier layers finish extracting, which keeps the network busy.
+    """
+
+    def __init__(self, parts: ImageComponents, sharing: BlobSharing) -> None:
+        self._components = parts
+        self._sharing = sharing
+        self._active_downloads = sharing.downloads
+        count = max(3, (os.cpu_count() or 1) + 1)
+        self._download_slots = asyncio.Semaphore(count)
+        self._slots = asyncio.Semaphore(count + MAX_EXTRA_EXTRACTIONS)
+
+    async def pull(
+        self,
+        hold: PinSet,
+        origin: PullSource,
+        descriptor: Descriptor,
+        *,
+        parent: str,
+        chain: str,
+        diff_id: str,
+        progress: ProgressReporter,
+    ) -> Layer:
+        """Return the layer, pinned with its blob in `hold`. Raises ShoalError."""
+        name = short_digest(descriptor.digest)
+        hold.add(chain, descriptor.digest)
+        if chain in self._components.layers:
+            progress.report_layer_status("Already exists", name)
+            return self._components.layers.get(chain)
+        progress.report_layer_status("Pulling fs layer", name)
+        if self._slots.locked() or self._active_downloads.get(descriptor.digest) is not None:
+            progress.report_layer_status("Waiting", name)
+        async with self._active_downloads.locks[descriptor.digest], self._slots:
+            if chain not in self._components.layers:
+                await self._create_layer(
+                    _LayerJob(
+                        self._components, hold, origin, descriptor, parent, diff_id, progress, self._download_slots
+                    )
+                )
+                self._sharing.locator.schedule_report()
+            progress.report_layer_status("Pull complete", name)
+            return self._components.layers.get(chain)
+
+    async def _create_layer(self, one: _LayerJob) -> None:
+        """Create the layer. A corrupt blob is downloaded again from scratch if it was resumed or came from other nodes."""
+        if one.digest in self._components.blobs:
+            await one.extract_stored()
+            return
+        supply = one.origin.blob_source(one.digest)
+        with self._active_downloads.register(one.digest, one.descriptor.size, public=one.origin.is_public) as part:
+            try:
+                while not await self._attempt_download(one, part, supply):
+                    one.progress.report_layer_status("Retrying", short_digest(one.digest))
+                    part.restart()
+            except BaseException:
+                self._sharing.locator.report_abandoned(one.digest)
+                raise
+
+    async def _attempt_download(self, one: _LayerJob, part: PartialBlob, supply: ClusterBlobSource) -> bool:
+        """Download and extract once. Return False if the download must restart from the beginning."""
+        try:
+            await one.fetch_and_extract(part, supply)
+        except NoSpace:
+            raise
+        except ShoalError as error:
+            if part.bytes_done < part.size:
+                raise
+            wrong = isinstance(error, DigestMismatch) or not await part.matches_digest()
+            if part.resumed or (wrong and supply.record_mismatch()):
+                return False
+            if wrong:
+                part.path.unlink(missing_ok=True)
+            raise
+        return True
+
+
+class _LayerJob:
+    """Holds the state for pulling one layer."""
+
+    def __init__(
+        self,
+        parts: ImageComponents,
+        hold: PinSet,
+        origin: PullSource,
+        descriptor: Descriptor,
+        parent: str,
+        diff_id: str,
+        progress: ProgressReporter,
+        downloads: asyncio.Semaphore,
+    ) -> None:
+        self.digest = descriptor.digest
+        self.descriptor = descriptor
+        self.origin = origin
+        self.progress = progress
+        self._components = parts
+        self._pins = hold
+        self._parent = parent
+        self._diff_id = diff_id
+        self._download_slots = downloads
+
+    async def extract_stored(self) -> None:
+        """Extract a blob that is already stored because another chain uses it."""
+        file = self._components.blobs.path(self.digest)
+        size = file.stat().st_size
+
+        async def report_size() -> AsyncIterator[bytes]:
+            yield b"%d\n" % size
+
+        await self._components.layers.extract_download(
+            self._pins, self._parent, file, report_size(), digest=self.digest, diff_id=self._diff_id
+        )
+
+    async def fetch_and_extract(self, part: PartialBlob, supply: ClusterBlobSource) -> None:
+        """Download and extract concurrently, raising the first error from either."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._fetch(part, supply))
+                growth = part.size_updates()
+                await self._components.layers.extract_download(
+                    self._pins, self._parent, part.path, growth, digest=self.digest, diff_id=self._diff_id
+                )
+        except BaseExceptionGroup as errors:
+            raise _first_error(errors) from None
+
+    async def _fetch(self, part: PartialBlob, supply: ClusterBlobSource) -> None:
+        name, total = short_digest(self.digest), part.size
+        try:
+            async with self._download_slots:
+                await part.fetch(supply, lambda done: self.progress.report_bytes("Downloading", name, done, total))
+        except RegistryError as refusal:
+            raise translate_registry_error(refusal) from None
+        self.progress.report_layer_status("Download complete", name)
+        self.progress.report_bytes("Extracting", name, total, total)
+
+
+def _first_error(errors: BaseExceptionGroup[BaseException]) -> BaseException:
+    """Return the first error, so that an extraction failure is reported rather than the download it aborts."""
+    return next(leaf_exceptions(errors))
+
+
+def short_digest(digest: str) -> str:
+    return digest.removeprefix("sha256:")[:12]

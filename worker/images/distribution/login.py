@@ -1,0 +1,68 @@
+"""Verifies a password or identity token with a registry, for POST /auth (`docker login`)."""
+
+from __future__ import annotations
+
+from common.errors import Forbidden, InvalidArgument, Unauthorized, Unavailable, Unsupported
+from common.settings import Settings
+from worker.host.registry_errors import RegistryError
+from worker.images.distribution.credentials import Credentials
+from worker.images.distribution.endpoints import registry_endpoints, registry_host
+from worker.images.distribution.tokens import RegistryAuthorizer
+from worker.images.distribution.transport import (
+    NETWORK_ERRORS,
+    EndpointClient,
+    RegistryTransport,
+    unreachable_registry_error,
+)
+
+_DENIED_STATUSES = (401, 403)
+
+
+async def verify_login(credentials: Credentials, settings: Settings) -> str:
+    """Verify the credentials and return an identity token to store instead of the password, or "" if the registry issues none.
+
+    Raises Unauthorized, Unavailable, InvalidArgument and Unsupported.
+    """
+    if credentials.registry_token:
+        raise Unsupported("logging in with a registry token is not supported: use a user name and a password")
+    if not (credentials.username or credentials.identity_token):
+        raise InvalidArgument("a user name is needed to log in: give it with --username")
+    registry, failure = registry_host(credentials.server_address), None
+    transport = RegistryTransport(settings)
+    async with transport.use():
+        for endpoint in registry_endpoints(registry, settings, push=True):
+            try:
+                return await _log_in(EndpointClient(transport, endpoint), credentials)
+            except NETWORK_ERRORS as error:
+                failure = error
+            except RegistryError as refusal:
+                raise Unavailable(
+                    f"the registry's token server answered {refusal.status} to a log-in: try again later"
+                ) from None
+    raise unreachable_registry_error(registry, failure, settings)
+
+
+async def _log_in(wire: EndpointClient, credentials: Credentials) -> str:
+    base, authorizer = f"{wire.endpoint.url}/v2/", RegistryAuthorizer(wire, credentials, offline=True)
+    async with await wire.send_request("GET", base) as answer:
+        if answer.status == 200:
+            return ""
+        challenges = answer.headers.getall("WWW-Authenticate", [])
+    if not challenges:
+        raise Unsupported(f"{base} answered {answer.status}, but does not say how to log in")
+    try:
+        await authorizer.handle_challenge(challenges, "", "")
+    except Forbidden:
+        raise _login_denied_error(wire, 401) from None
+    headers = {"Authorization": header} if (header := authorizer.header("")) else {}
+    async with await wire.send_request("GET", base, headers=headers) as answer:
+        if answer.status in _DENIED_STATUSES:
+            raise _login_denied_error(wire, answer.status)
+        if answer.status >= 400:
+            raise Unavailable(f"the registry answered {answer.status} to a log-in at {base}: try again later")
+    return authorizer.identity_token
+
+
+def _login_denied_error(wire: EndpointClient, status: int) -> Unauthorized:
+    host = wire.endpoint.host.rpartition(":")[0] or wire.endpoint.host
+    return Unauthorized(f"the registry refused the user name or password ({status} from {host})")

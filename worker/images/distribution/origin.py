@@ -1,0 +1,173 @@
+"""Fetches the content of one pull from other cluster nodes or from the registry. Only the registry can authorize access."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from typing import Any, Protocol
+
+import aiohttp
+import msgspec
+
+from common.errors import InvalidArgument, NotFound, Unavailable
+from common.text.image_reference import Reference
+from worker.images.components import ImageComponents
+from worker.images.config import INDEX_TYPE, MANIFEST_TYPE, Descriptor
+from worker.images.distribution.credentials import Credentials
+from worker.images.distribution.repository import FetchedManifest, RepositoryClient, RetryState, open_repository
+from worker.images.distribution.transport import RegistryTransport
+from worker.images.p2p.body import BatchedBodyReader
+from worker.images.p2p.partial_blob import BlobStream
+from worker.images.p2p.sharing import BlobSharing
+from worker.images.p2p.source import BlobRequest, ClusterBlobSource, Upstream
+from worker.images.pins import PinSet
+
+
+class ClusterRegistry(Protocol):
+    """Gives direct access to the cluster registry that this node serves.
+
+    Pulls from it bypass HTTP for blobs, because the registry would have to fetch the same blob that the pull is waiting for.
+    """
+
+    def serves_domain(self, domain: str) -> bool: ...
+
+    def upstream(self, repository: str) -> Upstream:
+        """Return the source of a repository's blobs that no node has in its shared cache."""
+
+    async def add_local_blob(self, repository: str, digest: str, size: int) -> bool:
+        """Add a locally stored blob to a repository without uploading it. Return False if it must be uploaded instead."""
+
+    async def has_blob(self, digest: str) -> bool:
+        """Return whether any repository of the cluster registry holds this digest. Raises Unavailable."""
+
+
+class PullSource:
+    """Supplies the manifests and blobs of one pull. Use it inside `open()`.
+
+    `authorized` is set once the registry has served the manifest to this pull, which permits fetching its private blobs from
+    other nodes.
+    """
+
+    def __init__(
+        self,
+        sharing: BlobSharing,
+        transport: RegistryTransport,
+        reference: Reference,
+        credentials: Credentials,
+        parts: ImageComponents,
+        own: ClusterRegistry | None = None,
+    ) -> None:
+        self.reference = reference
+        self.authorized = False
+        self._private = False  # a private manifest came from this node or a peer
+        self._sharing = sharing
+        self._transport = transport
+        self._credentials = credentials
+        self._components = parts
+        self._cluster_registry = own
+        self._serving_registry = own if own is not None and own.serves_domain(reference.domain) else None
+        self._stack = AsyncExitStack()
+        self._open_lock = asyncio.Lock()
+        self._repository: RepositoryClient | None = None
+
+    @asynccontextmanager
+    async def open(self) -> AsyncIterator[None]:
+        async with self._stack, self._sharing.peers.use():
+            yield
+
+    async def repository(self) -> RepositoryClient:
+        """Return the repository, opened lazily so that cluster content needs no registry request. Raises the errors of open_repository."""
+        async with self._open_lock:
+            if self._repository is None:
+                opened = open_repository(self._transport, self.reference, self._credentials)
+                self._repository = await self._stack.enter_async_context(opened)
+            return self._repository
+
+    @property
+    def is_public(self) -> bool:
+        """Return whether the content needs no credentials. Until the registry is contacted, peers supply only public content."""
+        return not self._private and (self._repository is None or self._repository.is_anonymous)
+
+    async def is_in_cluster_registry(self, digest: str) -> bool:
+        """Return whether the cluster registry holds this digest, possibly for another stack. Raises Unavailable."""
+        return self._cluster_registry is not None and await self._cluster_registry.has_blob(digest)
+
+    def blob_source(self, digest: str) -> ClusterBlobSource:
+        want = BlobRequest(digest, proved=self.authorized, public=self.is_public)
+        return self._sharing.blob_source(want, self._upstream())
+
+    async def fetch_blob(self, hold: PinSet, descriptor: Descriptor) -> bytes:
+        """Fetch a small blob into the store and return its content."""
+        want = BlobRequest(descriptor.digest, proved=self.authorized, public=self.is_public)
+        path = await self._sharing.ensure_blob(hold, want, descriptor.size, self._upstream())
+        return await asyncio.to_thread(path.read_bytes)
+
+    def _upstream(self) -> Upstream:
+        return (
+            _RegistryUpstream(self)
+            if self._serving_registry is None
+            else self._serving_registry.upstream(self.reference.path)
+        )
+
+    async def fetch_manifest(self, hold: PinSet, name: str) -> FetchedManifest:
+        """Fetch a manifest into the store by tag or digest. Only the registry may resolve a tag."""
+        if ":" not in name and self._sharing.connected:
+            repository = await self.repository()
+            name = await repository.resolve_digest(name) or name
+            self.authorized = True
+        if ":" in name and (data := await self._manifest_from_cluster(hold, name)):
+            return FetchedManifest(data, _media_type(data), name)
+        found = await (await self.repository()).fetch_manifest(name)
+        self.authorized = True
+        await self._components.blobs.put(hold, found.data)
+        return found
+
+    async def _manifest_from_cluster(self, hold: PinSet, digest: str) -> bytes:
+        """Return the manifest from this node or a peer, or b"" if none has it."""
+        with suppress(NotFound, Unavailable):
+            want = BlobRequest(digest, proved=self.authorized, public=self.is_public, joins=False)
+            path = await self._sharing.ensure_blob(hold, want)
+            self._private = self._private or not self._components.blobs.is_public(digest)
+            return await asyncio.to_thread(path.read_bytes)
+        return b""
+
+
+class _RegistryUpstream:
+    """Implements `Upstream` for one blob in a remote registry."""
+
+    def __init__(self, origin: PullSource) -> None:
+        self._origin = origin
+        self._attempts: RetryState | None = None
+
+    @asynccontextmanager
+    async def open(self, digest: str, offset: int) -> AsyncIterator[BlobStream]:
+        repository = await self._origin.repository()
+        self._attempts = self._attempts or RetryState(repository.endpoint.host, reached=True)
+        headers = {"Range": f"bytes={offset}-"} if offset else {}
+        async with await repository.send("GET", f"{repository.base_url}/blobs/{digest}", headers=headers) as answer:
+            yield BlobStream(_response_offset(answer, offset), BatchedBodyReader(answer))
+
+    async def handle_failure(self, error: Exception, *, progressed: bool) -> None:
+        if self._attempts is None:
+            raise error  # the repository could not be opened
+        if progressed:
+            self._attempts.record_progress()
+        await self._attempts.wait_or_raise(error)
+
+
+def _response_offset(answer: aiohttp.ClientResponse, offset: int) -> int:
+    """Return the blob offset at which the response body starts."""
+    if answer.status != 206:
+        return 0
+    text = answer.headers.get("Content-Range", "").removeprefix("bytes ").partition("-")[0]
+    return int(text) if text.isdecimal() else offset
+
+
+def _media_type(data: bytes) -> str:
+    """Return the manifest's declared media type, or infer it if the field is missing."""
+    try:
+        raw = msgspec.json.decode(data, type=dict[str, Any])
+    except msgspec.MsgspecError as error:
+        raise InvalidArgument(f"another node sent an invalid manifest: {error}") from None
+    return str(raw.get("mediaType") or (INDEX_TYPE if "manifests" in raw else MANIFEST_TYPE))

@@ -1,0 +1,207 @@
+"""Implements `docker push`: uploads the blobs that the registry lacks, then the manifest under a tag."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable
+from functools import partial
+from pathlib import Path
+
+from yarl import URL
+
+from common.errors import NotFound, ShoalError
+from common.text.image_reference import Reference
+from worker.host.registry_errors import RegistryError, translate_registry_error
+from worker.images.catalog import StoredImage
+from worker.images.config import Descriptor
+from worker.images.distribution.credentials import Credentials
+from worker.images.distribution.layerpull import short_digest
+from worker.images.distribution.media import OCTET_STREAM
+from worker.images.distribution.origin import ClusterRegistry
+from worker.images.distribution.progress import ProgressReporter
+from worker.images.distribution.repository import RegistryResponse, RepositoryClient, RetryState, open_repository
+from worker.images.distribution.transport import NETWORK_ERRORS, RegistryTransport
+from worker.images.store import LocalImages
+
+_MAX_CONCURRENT_UPLOADS = 4
+_MAX_MANIFEST_ATTEMPTS = 3
+_CHUNK_SIZE = 1 << 20
+
+
+class Pusher:
+    def __init__(self, images: LocalImages, transport: RegistryTransport, own: ClusterRegistry | None = None) -> None:
+        self._images = images
+        self._transport = transport
+        self._cluster_registry = own
+
+    async def push(self, references: list[Reference], credentials: Credentials, progress: ProgressReporter) -> None:
+        """Push local images by their tags, which must all be in one repository. Raises ShoalError."""
+        name = references[0].name
+        progress.report_status(f"The push refers to repository [{name}]")
+        try:
+            async with open_repository(self._transport, references[0], credentials, "pull,push") as repository:
+                for reference in references:
+                    stored = self._images.find(str(reference))
+                    own = (
+                        self._cluster_registry
+                        if self._cluster_registry is not None and self._cluster_registry.serves_domain(reference.domain)
+                        else None
+                    )
+                    await _ImagePush(self._images, repository, stored, progress, own).run(reference)
+        except RegistryError as refusal:
+            raise translate_registry_error(refusal) from None
+
+
+class _ImagePush:
+    def __init__(
+        self,
+        images: LocalImages,
+        repository: RepositoryClient,
+        stored: StoredImage,
+        progress: ProgressReporter,
+        own: ClusterRegistry | None,
+    ) -> None:
+        self._images = images
+        self._cluster_registry = own
+        self._components = images.components
+        self._repository = repository
+        self._stored = stored
+        self._progress = progress
+        self._slots = asyncio.Semaphore(_MAX_CONCURRENT_UPLOADS)
+
+    async def run(self, reference: Reference) -> None:
+        manifest = self._stored.manifest
+        named = zip(manifest.layers, self._stored.config.rootfs.diff_ids, strict=True)
+        blobs = {layer.digest: (layer, short_digest(diff_id)) for layer, diff_id in named}
+        with self._components.pins.pin_scope() as hold:
+            hold.add(self._stored.id, self._stored.record.manifest, *blobs, *self._stored.chains)
+            for _, name in blobs.values():
+                self._progress.report_layer_status("Preparing", name)
+            for tries in range(_MAX_MANIFEST_ATTEMPTS):
+                await self._push_blobs(blobs.values())
+                try:
+                    await self._push_manifest(reference)
+                    break
+                except RegistryError as refusal:  # the registry may have just garbage collected the blobs
+                    if refusal.code != "MANIFEST_BLOB_UNKNOWN" or tries + 1 == _MAX_MANIFEST_ATTEMPTS:
+                        raise
+
+    async def _push_blobs(self, layers: Iterable[tuple[Descriptor, str]]) -> None:
+        """Push the layers, given as (descriptor, display name), and then the config."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                for layer, name in layers:
+                    group.create_task(self._push_blob(layer, name))
+        except BaseExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+        await self._push_blob(self._stored.manifest.config, "")
+
+    async def _push_manifest(self, reference: Reference) -> None:
+        data = self._components.blobs.read(self._stored.record.manifest)
+        headers = {"Content-Type": self._stored.manifest.media_type}
+        url = f"{self._repository.base_url}/manifests/{reference.tag}"
+        await self._repository.request_with_retry("PUT", url, data=data, headers=headers)
+        digest, size = self._stored.record.manifest, len(data)
+        if self._stored.id in self._components.catalog:  # it may have been removed concurrently
+            self._components.catalog.tag(reference._replace(tag="", digest=digest), self._stored.id)
+        self._images.publish_event("push", self._stored.id, reference.familiar)
+        self._progress.report_status(f"{reference.tag}: digest: {digest} size: {size}")
+        self._progress.report_aux({"Tag": reference.tag, "Digest": digest, "Size": size})
+
+    async def _push_blob(self, blob: Descriptor, name: str) -> None:
+        """Push one blob. `name` identifies it in progress messages; an empty name suppresses them."""
+        async with self._slots:
+            if await self._exists_in_registry(blob.digest):
+                self._report_status("Layer already exists", name)
+                return
+            for source in self._mount_sources(blob.digest):
+                if await self._try_mount(blob.digest, source):
+                    self._report_status(f"Mounted from {source.path}", name)
+                    return
+            size = self._blob_size(blob)
+            if self._cluster_registry is None or not await self._cluster_registry.add_local_blob(
+                self._repository.reference.path, blob.digest, size
+            ):
+                await self._upload(blob, name)
+            self._report_status("Pushed", name)
+
+    def _blob_size(self, blob: Descriptor) -> int:
+        """Return the blob's size. Raises NotFound if it is not stored locally."""
+        try:
+            return self._components.blobs.path(blob.digest).stat().st_size
+        except FileNotFoundError:
+            raise NotFound(f"the blob {blob.digest} of the image is not here: pull the image again") from None
+
+    def _report_status(self, status: str, name: str) -> None:
+        if name:
+            self._progress.report_layer_status(status, name)
+
+    async def _exists_in_registry(self, digest: str) -> bool:
+        try:
+            await self._repository.request_with_retry("HEAD", f"{self._repository.base_url}/blobs/{digest}")
+        except RegistryError as refusal:
+            if refusal.status == 404:
+                return False
+            raise
+        return True
+
+    def _mount_sources(self, digest: str) -> list[Reference]:
+        """Return other repositories on this registry that an image with this blob was pulled from or pushed to."""
+        target, found = self._repository.reference, dict[str, Reference]()
+        for stored in self._components.catalog:
+            if any(layer.digest == digest for layer in stored.manifest.layers):
+                for name in self._components.catalog.references(stored.id):
+                    if name.digest and name.domain == target.domain and name.path != target.path:
+                        found[name.path] = name
+        return list(found.values())[:3]
+
+    async def _try_mount(self, digest: str, source: Reference) -> bool:
+        url = str(URL(f"{self._repository.base_url}/blobs/uploads/").with_query({"mount": digest, "from": source.path}))
+        scope = f"{self._repository.scope} repository:{source.path}:pull"
+        try:
+            answer = await self._repository.request_with_retry("POST", url, scope=scope)
+        except (RegistryError, ShoalError):
+            return False  # no access to the source; upload the blob instead
+        if answer.status == 202:
+            await self._cancel_upload(_upload_location(answer))
+        return answer.status == 201
+
+    async def _cancel_upload(self, place: URL) -> None:
+        try:
+            await self._repository.request_with_retry("DELETE", str(place))
+        except (RegistryError, ShoalError):
+            return  # the registry will expire the upload
+
+    async def _upload(self, blob: Descriptor, name: str) -> None:
+        """Upload the blob in a single request, restarting if the connection fails."""
+        file = self._components.blobs.path(blob.digest)
+        attempts = RetryState(self._repository.endpoint.host)
+        while True:
+            try:
+                answer = await self._repository.request_with_retry(
+                    "POST", f"{self._repository.base_url}/blobs/uploads/"
+                )
+                target = str(_upload_location(answer).update_query({"digest": blob.digest}))
+                size = file.stat().st_size
+                headers = {"Content-Type": OCTET_STREAM, "Content-Length": str(size)}
+                body = partial(self._stream_blob, file, name, size)
+                async with await self._repository.send("PUT", target, data=body, headers=headers):
+                    return
+            except (RegistryError, *NETWORK_ERRORS) as error:
+                await attempts.wait_or_raise(error)
+                if await self._exists_in_registry(blob.digest):
+                    return  # only the response was lost
+
+    async def _stream_blob(self, file: Path, name: str, total: int) -> AsyncIterator[bytes]:
+        done = 0
+        with file.open("rb") as source:
+            while data := await asyncio.to_thread(source.read, _CHUNK_SIZE):
+                yield data
+                done += len(data)
+                if name:
+                    self._progress.report_bytes("Pushing", name, done, total)
+
+
+def _upload_location(answer: RegistryResponse) -> URL:
+    """Return the URL of the upload session that a response started."""
+    return answer.url.join(URL(answer.headers.get("Location", ""), encoded=True))

@@ -1,0 +1,264 @@
+"""Sends authenticated requests to one repository of a registry, and retries transient failures."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from typing import Any, NamedTuple
+
+import aiohttp
+from yarl import URL
+
+from common.api.http import read_prefix
+from common.errors import InvalidArgument, ShoalError, TooLarge, Unavailable
+from common.net.error_messages import describe_request_error
+from common.text.image_reference import Reference
+from worker.host.registry_errors import RegistryError
+from worker.images.config import digest_of
+from worker.images.distribution import challenge, retry
+from worker.images.distribution.credentials import Credentials
+from worker.images.distribution.endpoints import RegistryEndpoint, registry_endpoints
+from worker.images.distribution.media import MANIFEST_ACCEPT
+from worker.images.distribution.tokens import RegistryAuthorizer
+from worker.images.distribution.transport import (
+    NETWORK_ERRORS,
+    EndpointClient,
+    RegistryTransport,
+    unreachable_registry_error,
+)
+
+MAX_JSON_BYTES = 8 << 20  # limit for a manifest, config or list
+_CHUNK_SIZE = 1 << 18
+
+
+class RegistryResponse(NamedTuple):
+    """Holds a fully read response. `url` is the final URL after redirects."""
+
+    url: URL
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
+
+
+class FetchedManifest(NamedTuple):
+    """Holds a manifest's verified bytes, media type and digest."""
+
+    data: bytes
+    media_type: str
+    digest: str
+
+
+class RepositoryClient:
+    """Makes the requests of one operation on a repository. `actions` is the access to request: "pull" or "pull,push"."""
+
+    def __init__(
+        self, wire: EndpointClient, reference: Reference, credentials: Credentials, actions: str = "pull"
+    ) -> None:
+        self.reference = reference
+        self.endpoint = wire.endpoint
+        self.base_url = f"{wire.endpoint.url}/v2/{reference.path}"
+        self.scope = f"repository:{reference.path}:{actions}"
+        self._client = wire
+        self._origin = URL(self.base_url).origin()
+        self._authorizer = RegistryAuthorizer(wire, credentials)
+
+    @property
+    def is_anonymous(self) -> bool:
+        """Return whether every request so far was made without credentials or a client certificate."""
+        return not self._authorizer.sent_credentials and not self._client.uses_client_certificate
+
+    async def send(self, method: str, url: str, *, scope: str = "", **options: Any) -> aiohttp.ClientResponse:
+        """Send one authenticated request. The caller closes the response. Raises Refusal for 4xx and 5xx.
+
+        `data` may be a function that creates the body, because the request is resent if the token has expired. Credentials are
+        never sent to other hosts, such as upload locations.
+        """
+        scope, ours = scope or self.scope, URL(url, encoded=True).origin() == self._origin
+        for last in (False, True):
+            header = self._authorizer.header(scope) if ours else ""
+            headers = {**options.get("headers", {}), **({"Authorization": header} if header else {})}
+            answer = await self._client.send_request(method, url, **{**options, "headers": headers})
+            if answer.status < 400:
+                return answer
+            async with answer:
+                told = answer.headers.getall("WWW-Authenticate", [])
+                text = await read_prefix(answer.content, MAX_JSON_BYTES)
+            if (
+                answer.status == 401
+                and ours
+                and not last
+                and await self._authorizer.handle_challenge(told, scope, header)
+            ):
+                continue
+            lacks = any(found.fields.get("error") == "insufficient_scope" for found in challenge.parse_challenges(told))
+            refusal = RegistryError(answer.status, text, str(answer.url), scope_lacks=lacks)
+            refusal.retry_after = answer.headers.get("Retry-After", "")
+            raise refusal
+        raise AssertionError("unreachable")
+
+    async def request_with_retry(self, method: str, url: str, **options: Any) -> RegistryResponse:
+        """Send a request and read its small response, retrying transient failures. Raises Refusal and Unavailable."""
+        attempts = RetryState(self.endpoint.host)
+        while True:
+            try:
+                async with await self.send(method, url, **options) as answer:
+                    return RegistryResponse(answer.url, answer.status, answer.headers, await _read_small_body(answer))
+            except (RegistryError, *NETWORK_ERRORS) as error:
+                await attempts.wait_or_raise(error)
+
+    async def fetch_manifest(self, name: str) -> FetchedManifest:
+        """Fetch a manifest by tag or digest, verifying the digest if one was given. Raises Refusal and InvalidArgument."""
+        answer = await self.request_with_retry(
+            "GET", f"{self.base_url}/manifests/{name}", headers={"Accept": MANIFEST_ACCEPT}
+        )
+        digest = digest_of(answer.body)
+        if ":" in name and digest != name:
+            raise InvalidArgument(f"manifest verification failed for digest {name}: the registry sent {digest}")
+        return FetchedManifest(answer.body, answer.headers.get("Content-Type", "").split(";")[0].strip(), digest)
+
+    async def resolve_digest(self, name: str) -> str:
+        """Resolve a tag to its current digest with HEAD, or return "" if the registry does not report one.
+
+        If HEAD is refused, fall back to GET: some registries do not support HEAD, and its errors have no body to explain them.
+        """
+        try:
+            answer = await self.request_with_retry(
+                "HEAD", f"{self.base_url}/manifests/{name}", headers={"Accept": MANIFEST_ACCEPT}
+            )
+        except RegistryError:
+            return (await self.fetch_manifest(name)).digest
+        return answer.headers.get("Docker-Content-Digest", "")
+
+    async def fetch_small_blob(self, digest: str) -> bytes:
+        """Fetch and verify a small blob, such as a config."""
+        answer = await self.request_with_retry("GET", f"{self.base_url}/blobs/{digest}")
+        if (found := digest_of(answer.body)) != digest:
+            raise InvalidArgument(
+                f"filesystem layer verification failed for digest {digest}: the registry sent {found}"
+            )
+        return answer.body
+
+    async def list_tags(self) -> list[str]:
+        """Return all tags, following pagination."""
+        import msgspec
+
+        url, found = f"{self.base_url}/tags/list?n=1000", list[str]()
+        for _ in range(1000):
+            answer = await self.request_with_retry("GET", url)
+            page = msgspec.json.decode(answer.body, type=dict[str, Any])
+            found += [str(tag) for tag in page.get("tags") or []]
+            link = answer.headers.get("Link", "")
+            if not (link.startswith("<") and 'rel="next"' in link):
+                break
+            place = link[1:].partition(">")[0]
+            url = place if "://" in place else f"{self.endpoint.url}{place}"
+        return found
+
+
+async def _read_small_body(answer: aiohttp.ClientResponse) -> bytes:
+    """Read a small body, which is empty after HEAD regardless of Content-Length. Raises TooLarge."""
+    body = b""
+    async for chunk in answer.content.iter_chunked(_CHUNK_SIZE):
+        body += chunk
+        if len(body) > MAX_JSON_BYTES:
+            raise TooLarge(f"the registry's answer to {answer.url} is larger than {MAX_JSON_BYTES} bytes")
+    return body
+
+
+class RetryState:
+    """Applies exponential backoff to transient failures and raises the others. `reached` means that the registry responded recently."""
+
+    def __init__(self, host: str, *, reached: bool = False) -> None:
+        self._host = host
+        self._reached = reached
+        self._count = 0
+
+    def record_progress(self) -> None:
+        self._count, self._reached = 0, True
+
+    async def wait_or_raise(self, error: BaseException) -> None:
+        """Sleep and return if the request should be retried; otherwise raise."""
+        told = ""
+        if isinstance(error, RegistryError):
+            if not retry.is_transient(error.status):
+                raise error
+            told = error.retry_after
+        elif isinstance(error, aiohttp.ClientConnectorError) and not self._reached:
+            self._count += retry.MAX_ATTEMPTS - 2  # cannot connect: retry only once
+        elif isinstance(error, ValueError):
+            raise InvalidArgument(f"registry {self._host}: {error}") from None  # aiohttp.InvalidURL
+        wait = retry.retry_delay(self._count, told, spread=random.random())
+        if self._count + 1 >= retry.MAX_ATTEMPTS or wait > retry.MAX_RETRY_AFTER:
+            if isinstance(error, RegistryError):
+                raise error
+            raise Unavailable(f"registry {self._host} cannot be reached: {describe_request_error(error)}")
+        await asyncio.sleep(wait)
+        self._count += 1
+
+
+@asynccontextmanager
+async def open_repository(
+    transport: RegistryTransport,
+    reference: Reference,
+    credentials: Credentials,
+    actions: str = "pull",
+    places: Sequence[RegistryEndpoint] = (),
+) -> AsyncIterator[RepositoryClient]:
+    """Open the repository at the first endpoint that responds. `places` defaults to the configured endpoints.
+
+    Raises Unavailable, Refusal and Forbidden.
+    """
+    places = places or registry_endpoints(reference.domain, transport.settings, push="push" in actions)
+    async with transport.use():
+        yield await _first_usable_repository(transport, reference, credentials, actions, places)
+
+
+async def _first_usable_repository(
+    transport: RegistryTransport,
+    reference: Reference,
+    credentials: Credentials,
+    actions: str,
+    candidates: Sequence[RegistryEndpoint],
+) -> RepositoryClient:
+    failure: Exception | None = None
+    for endpoint in candidates:
+        account = Credentials() if endpoint.mirror else credentials
+        repository = RepositoryClient(EndpointClient(transport, endpoint), reference, account, actions)
+        try:
+            if await _is_usable(repository):
+                return repository
+        except (Unavailable, aiohttp.ClientSSLError) as error:
+            failure = failure if isinstance(failure, aiohttp.ClientSSLError) else error
+        except ShoalError:
+            if not endpoint.mirror:
+                raise
+    raise unreachable_registry_error(candidates[-1].host, failure, transport.settings)
+
+
+async def _is_usable(repository: RepositoryClient) -> bool:
+    """Return whether the endpoint is usable. A mirror must also have the requested image."""
+    if repository.endpoint.mirror:
+        reference = repository.reference
+        try:
+            await repository.resolve_digest(reference.digest or reference.tag or "latest")
+        except RegistryError:
+            return False
+        return True
+    for last in (False, True):  # retry once: a congested link may drop every SYN
+        try:
+            await _ping(repository)
+            break
+        except NETWORK_ERRORS as error:
+            if isinstance(error, aiohttp.ClientSSLError):
+                raise
+            if last:
+                raise Unavailable(describe_request_error(error)) from None
+    return True
+
+
+async def _ping(repository: RepositoryClient) -> None:
+    """Check that the endpoint responds. Any status is accepted, because the real request gets a better error."""
+    answer = await repository._client.send_request("GET", f"{repository.endpoint.url}/v2/")
+    answer.release()

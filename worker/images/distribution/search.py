@@ -1,0 +1,87 @@
+"""Implements `docker search` with Docker Hub's v1 search API, which some other registries also support."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+from yarl import URL
+
+from common.api.filters import Filters
+from common.errors import InvalidArgument, NotFound
+from common.text.image_reference import DOCKER_HUB_HOST, Reference
+from worker.host.registry_errors import RegistryError, translate_registry_error
+from worker.images.distribution.credentials import Credentials
+from worker.images.distribution.endpoints import RegistryEndpoint, registry_endpoints
+from worker.images.distribution.repository import RepositoryClient, open_repository
+from worker.images.distribution.transport import RegistryTransport
+
+_HUB_INDEX_HOST = "index.docker.io"
+SEARCH_FILTERS = ("is-automated", "is-official", "stars")
+
+
+async def search_registry(
+    transport: RegistryTransport, term: str, credentials: Credentials, filters: Filters, limit: int
+) -> list[dict[str, Any]]:
+    """Return results in Docker's format.
+
+    `term` may start with a registry, as in localhost:5000/app. Raises InvalidArgument and NotFound.
+    """
+    if not 0 <= limit <= 100:
+        raise InvalidArgument(f"limit {limit} is outside the range of [1, 100]")
+    domain, words = _split_term(term)
+    reference = Reference(domain, words)
+    async with open_repository(
+        transport, reference, credentials, places=_search_endpoints(transport, domain)
+    ) as repository:
+        rows = await _query(repository, words, limit or 25)
+    return [row for row in rows if _matches_filters(row, filters)]
+
+
+def _split_term(term: str) -> tuple[str, str]:
+    first, slash, rest = term.partition("/")
+    if slash and ("." in first or ":" in first or first == "localhost"):
+        return first, rest
+    return "docker.io", term.removeprefix("library/")
+
+
+def _search_endpoints(transport: RegistryTransport, domain: str) -> list[RegistryEndpoint]:
+    found = registry_endpoints(domain, transport.settings, push=True)
+    return [
+        RegistryEndpoint(f"https://{_HUB_INDEX_HOST}", True) if place.host == DOCKER_HUB_HOST else place
+        for place in found
+    ]
+
+
+async def _query(repository: RepositoryClient, words: str, limit: int) -> list[dict[str, Any]]:
+    url = str(URL(f"{repository.endpoint.url}/v1/search").with_query({"q": words, "n": str(limit)}))
+    try:
+        answer = await repository.request_with_retry("GET", url)
+        found = msgspec.json.decode(answer.body, type=dict[str, Any])
+    except RegistryError as refusal:
+        if refusal.status == 404:
+            raise NotFound(f"registry {repository.endpoint.host} has no search: it has no /v1/search") from None
+        raise translate_registry_error(refusal) from None
+    except msgspec.MsgspecError:
+        raise NotFound(f"registry {repository.endpoint.host} has no search: what it answers is no JSON") from None
+    return [_normalize_result(row) for row in found.get("results") or []]
+
+
+def _normalize_result(found: dict[str, Any]) -> dict[str, Any]:
+    return {
+        "star_count": int(found.get("star_count") or 0),
+        "is_official": bool(found.get("is_official")),
+        "name": str(found.get("name", "")),
+        "is_automated": bool(found.get("is_automated")),
+        "description": str(found.get("description") or ""),
+    }
+
+
+def _matches_filters(row: dict[str, Any], filters: Filters) -> bool:
+    official, automated = filters.flag("is-official"), filters.flag("is-automated")
+    stars = [int(text) for text in filters.values("stars") if text.isdecimal()]
+    return (
+        (official is None or row["is_official"] is official)
+        and (automated is None or row["is_automated"] is automated)
+        and all(row["star_count"] >= least for least in stars)
+    )

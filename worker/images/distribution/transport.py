@@ -1,0 +1,166 @@
+"""Provides HTTP access to registries: shared connection pools, proxies from the environment, redirects and TLS."""
+
+from __future__ import annotations
+
+import socket
+import ssl
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import Any, Literal
+
+import aiohttp
+from yarl import URL
+
+from common.auth import caller
+from common.auth.caller import DEPLOY
+from common.errors import Forbidden, Unavailable
+from common.net.error_messages import describe_request_error
+from common.net.registry_address import is_local_registry
+from common.settings import Settings
+from common.version import VERSION
+from worker.host.http_pool import LazySessionPool
+from worker.host.proxy_env import proxy_for_url
+from worker.host.url_fetch import REDIRECT_STATUSES
+from worker.images.distribution.confined import LocalAddressError, external_socket_factory, is_confined
+from worker.images.distribution.endpoints import (
+    RegistryEndpoint,
+    has_client_certificate,
+    is_insecure,
+    is_listed_insecure,
+    ssl_context_for,
+)
+
+_MAX_REDIRECTS = 10
+_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10, sock_read=60)
+# a registry may copy a large blob before responding
+_UPLOAD_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10, sock_read=1800)
+_BODY_PRESERVING_REDIRECTS = (307, 308)
+NETWORK_ERRORS = (aiohttp.ClientError, TimeoutError, ConnectionError)
+
+
+class RegistryTransport(LazySessionPool):
+    """Pools the connections to all registries, with a separate pool for confined users.
+
+    `named` means that every endpoint comes from the daemon's settings, so confinement does not apply.
+    """
+
+    def __init__(self, settings: Settings, *, named: bool = False) -> None:
+        super().__init__(_create_session)
+        self.settings = settings
+        self.trusted_endpoints = named
+        self._confined_pool = LazySessionPool(partial(_create_session, external_socket_factory))
+
+    @asynccontextmanager
+    async def use(self) -> AsyncIterator[None]:
+        async with super().use(), self._confined_pool.use():
+            yield
+
+    def session_for(self, endpoint: RegistryEndpoint, target: URL) -> aiohttp.ClientSession:
+        """Return the session for a request to `target` made on behalf of `endpoint`, such as a redirect or a token request."""
+        host, settings = endpoint.host, self.settings
+        named = (
+            endpoint.mirror
+            or is_local_registry(host, settings.registry)
+            or is_listed_insecure(host, settings.insecure_registries)
+        )
+        free = self.trusted_endpoints or (named and _host_and_port(target) == host) or proxy_for_url(target) is not None
+        return self.session if free or not is_confined() else self._confined_pool.session
+
+
+def _host_and_port(target: URL) -> str:
+    """Return the URL's host and port, without credentials."""
+    return target.authority.rpartition("@")[2]
+
+
+def _create_session(make: Callable[[tuple[Any, ...]], socket.socket] | None = None) -> aiohttp.ClientSession:
+    # Digests cover the stored bytes, so disable transfer compression.
+    headers = {"User-Agent": f"shoal/{VERSION}", "Accept-Encoding": "identity"}
+    connector = aiohttp.TCPConnector(limit_per_host=16, socket_factory=make)
+    # All users of the node share this session, and Harbor rejects uploads that carry its session cookie.
+    cookies = aiohttp.DummyCookieJar()
+    return aiohttp.ClientSession(
+        connector=connector, timeout=_TIMEOUT, headers=headers, cookie_jar=cookies, auto_decompress=False
+    )
+
+
+class EndpointClient:
+    """Sends requests to one endpoint and follows its redirects."""
+
+    def __init__(self, transport: RegistryTransport, endpoint: RegistryEndpoint) -> None:
+        self.endpoint = endpoint
+        self._transport = transport
+        self._tls = ssl_context_for(endpoint, transport.settings.registry_certs)
+        self.uses_client_certificate = has_client_certificate(endpoint, transport.settings.registry_certs)
+
+    async def send_request(self, method: str, url: str, **options: Any) -> aiohttp.ClientResponse:
+        """Send a request and follow redirects, dropping the Authorization header when the origin changes.
+
+        `data` may be a function that creates the body, since each redirect resends it. The caller closes the response. Raises
+        Unavailable.
+        """
+        target, data = URL(url, encoded=True), options.pop("data", None)
+        reads = method in ("GET", "HEAD")
+        options.setdefault("timeout", _UPLOAD_TIMEOUT if method == "PUT" else _TIMEOUT)
+        for _ in range(_MAX_REDIRECTS):
+            answer = await self._send_once(method, target, data() if callable(data) else data, options)
+            place = answer.headers.get("Location", "")
+            if answer.status not in REDIRECT_STATUSES or not place:
+                return answer
+            answer.release()
+            if not reads and answer.status not in _BODY_PRESERVING_REDIRECTS:
+                raise Unavailable(
+                    f"the registry at {target.origin()} redirects a {method} with status {answer.status}, so the content is not sent: "
+                    "use the registry's final address"
+                )
+            before, target = target, target.join(URL(place, encoded=True))
+            options.pop("params", None)
+            if target.origin() != before.origin():
+                options["headers"] = {k: v for k, v in options.get("headers", {}).items() if k != "Authorization"}
+        raise Unavailable(f"the registry at {url} redirects more than {_MAX_REDIRECTS} times")
+
+    async def _send_once(self, method: str, target: URL, data: Any, options: dict[str, Any]) -> aiohttp.ClientResponse:
+        """Send a request without following redirects. Raises Forbidden if a confined user's request targets this node."""
+        session = self._transport.session_for(self.endpoint, target)
+        headers = {**options.get("headers", {}), **self._caller_headers(target)}
+        way: dict[str, Any] = {"ssl": self._ssl_for(target), "proxy": proxy_for_url(target), "allow_redirects": False}
+        try:
+            return await session.request(method, target, data=data, **{**options, "headers": headers}, **way)
+        except aiohttp.ClientConnectorError as error:
+            if isinstance(error.os_error, LocalAddressError):
+                raise Forbidden(f"registry {_host_and_port(target)} {error.os_error.strerror}") from None
+            raise
+
+    def _caller_headers(self, target: URL) -> Mapping[str, str]:
+        """Return headers that identify a deploy user to the cluster registry, so that it applies that user's permissions."""
+        own = (
+            is_local_registry(self.endpoint.host, self._transport.settings.registry)
+            and _host_and_port(target) == self.endpoint.host
+        )
+        return caller.caller_headers() if own and caller.current().role == DEPLOY else {}
+
+    def _ssl_for(self, target: URL) -> ssl.SSLContext | Literal[False]:
+        host = _host_and_port(target)
+        if self.endpoint.host in (host, host.removesuffix(":443")):
+            return self._tls
+        settings = self._transport.settings
+        other = RegistryEndpoint(f"{target.scheme}://{host}", not is_insecure(host, settings.insecure_registries))
+        return ssl_context_for(other, settings.registry_certs)
+
+
+def unreachable_registry_error(host: str, error: Exception | None, settings: Settings) -> Unavailable:
+    """Build the error for an unreachable registry, with a suggested fix for TLS failures."""
+    allow = f"shoald --insecure-registries {host}"
+    if isinstance(error, aiohttp.ClientConnectorCertificateError):
+        fault = getattr(error.certificate_error, "verify_message", "") or error.certificate_error
+        return Unavailable(
+            f"the certificate of registry {host} is not trusted ({fault}): copy the certificate of its CA to "
+            f"{settings.registry_certs / host}/ca.crt, or allow the registry without one by {allow}"
+        )
+    if isinstance(error, aiohttp.ClientSSLError):
+        return Unavailable(
+            f"registry {host} does not answer over TLS ({error.os_error.strerror or error}): if it has no TLS, allow that by {allow}"
+        )
+    return Unavailable(
+        f"registry {host} cannot be reached: {describe_request_error(error) if error else 'it does not answer'}"
+    )

@@ -1,0 +1,39 @@
+"""Chooses the format of new layers: EROFS images if the kernel can mount them from a file, and otherwise extracted files.
+
+An image is written in one pass and removed with one unlink. File-backed mounts need Linux 6.12 and a suitable file system (ext4,
+xfs or btrfs, but not tmpfs), so support is detected with a test mount.
+"""
+
+from __future__ import annotations
+
+from common.errors import ShoalError
+from worker.images.erofs import EROFS_FILENAME, FORMAT_EROFS, FORMAT_FILES
+from worker.images.erofs.image import write_erofs_image
+from worker.images.layout import StorageLayout, remove_tree
+from worker.images.overlay import LayerMounter, lazy_unmount
+from worker.images.tar.extractor import ExtractOptions
+from worker.images.tar.tarformat import end_of_archive
+
+
+async def choose_layer_format(layout: StorageLayout, wanted: str) -> str:
+    """Resolve the setting `wanted` (files, erofs or auto). Raises ShoalError if erofs is requested but cannot be mounted."""
+    if wanted == FORMAT_FILES:
+        return FORMAT_FILES
+    probe = layout.create_temp_layer_dir()
+    mounter = LayerMounter(layout.links)
+    try:
+        write_erofs_image(iter([end_of_archive()]), probe / EROFS_FILENAME, ExtractOptions())
+        (probe / "diff").mkdir()
+        await mounter.mount_erofs(probe / EROFS_FILENAME, probe / "diff")
+        await lazy_unmount(probe / "diff")
+    except OSError as error:
+        if wanted == FORMAT_EROFS:
+            raise ShoalError(
+                f"layers as EROFS images cannot be mounted from {layout.root} ({error.strerror}): that needs Linux 6.12 with "
+                "EROFS and a folder on ext4, xfs or btrfs; start with --layer-format files, or auto"
+            ) from None
+        return FORMAT_FILES
+    finally:
+        mounter.close()
+        await remove_tree(probe)
+    return FORMAT_EROFS

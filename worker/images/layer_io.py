@@ -1,0 +1,211 @@
+"""Unpacks a layer stream, writes its blob and computes both digests. Runs in child processes."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import stat
+import zlib
+from collections import deque
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from common.errors import InvalidArgument
+from worker.images.erofs import EROFS_FILENAME, FORMAT_FILES
+from worker.images.tar.compression import CHUNK_SIZE, decompress, detect_compression
+from worker.images.tar.extractor import ExtractOptions, TarExtractor
+from worker.images.tar.tarread import TarSource
+from worker.runtime.syscalls import syncfs
+
+if TYPE_CHECKING:
+    from worker.images.erofs.tree import InodeTree
+
+GZIP_LAYER = "application/vnd.oci.image.layer.v1.tar+gzip"
+PLAIN_LAYER = "application/vnd.oci.image.layer.v1.tar"
+ZSTD_LAYER = "application/vnd.oci.image.layer.v1.tar+zstd"
+_MAGIC_LENGTH = 16  # bytes
+
+
+class LayerResult(NamedTuple):
+    """Describes an unpacked layer.
+
+    `digest`, `blob_size` and `media_type` refer to the blob; `diff_id` and `size` to the uncompressed tar and its files.
+    """
+
+    diff_id: str
+    digest: str
+    media_type: str
+    blob_size: int
+    size: int
+    entries: int
+
+
+class BlobWriter:
+    """Writes a new blob file and computes its digest and size. The caller renames or removes the file."""
+
+    def __init__(self, path: Path) -> None:
+        self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        self._hash = hashlib.sha256()
+        self.size = 0
+
+    def write(self, data: bytes) -> None:
+        view = memoryview(data)
+        while view:
+            view = view[os.write(self._file, view) :]
+        self._hash.update(data)
+        self.size += len(data)
+
+    def finish(self) -> str:
+        os.fsync(self._file)
+        os.close(self._file)
+        return "sha256:" + self._hash.hexdigest()
+
+
+def unpack_and_store_layer(
+    chunks: Iterator[bytes], folder: Path, blob: Path, options: ExtractOptions, form: str
+) -> LayerResult:
+    """Unpack a layer with any supported compression (see `unpack_tar`) and store its archive in the new file `blob`.
+
+    gzip and zstd streams are stored unchanged; others are compressed with gzip. The layer and the blob are synced before this
+    returns.
+    """
+    start = read_magic(chunks)
+    kept = {"gzip": GZIP_LAYER, "zstd": ZSTD_LAYER}.get(detect_compression(start))
+    writer = BlobWriter(blob)
+    digest = hashlib.sha256()
+    raw = _tee(chunks, writer.write)
+    if kept:
+        plain = decompress(start, raw)
+        writer.write(start)
+    else:
+        squeeze = _gzip_writer(writer)
+        plain = _tee(decompress(start, chunks), squeeze)
+    made = unpack_tar(_tee(plain, digest.update), folder, options, form)
+    if kept:
+        deque(raw, maxlen=0)  # trailing bytes after the compressed stream are part of the blob
+    else:
+        squeeze(b"")
+    blob_digest = writer.finish()
+    return LayerResult(
+        "sha256:" + digest.hexdigest(), blob_digest, kept or GZIP_LAYER, writer.size, made.size, made.entries
+    )
+
+
+def unpack_layer(chunks: Iterator[bytes], folder: Path, options: ExtractOptions, form: str) -> LayerResult:
+    """Unpack a layer whose blob is stored by the caller."""
+    start = read_magic(chunks)
+    tally = _DigestCounter()
+    tally.write(start)
+    raw = _tee(chunks, tally.write)
+    digest = hashlib.sha256()
+    made = unpack_tar(_tee(decompress(start, raw), digest.update), folder, options, form)
+    deque(raw, maxlen=0)  # trailing bytes after the compressed stream are part of the blob
+    kind = {"gzip": GZIP_LAYER, "zstd": ZSTD_LAYER}.get(detect_compression(start), PLAIN_LAYER)
+    diff_id = "sha256:" + digest.hexdigest()
+    return LayerResult(diff_id, tally.digest, kind, tally.size, made.size, made.entries)
+
+
+def pack_layer(plain: Iterator[bytes], blob: Path) -> tuple[str, str, int]:
+    """Compress a tar into the new gzip file `blob` and sync it. Return (diff id, digest, blob size)."""
+    writer, digest = BlobWriter(blob), hashlib.sha256()
+    squeeze = _gzip_writer(writer)
+    deque(_tee(_tee(plain, digest.update), squeeze), maxlen=0)
+    squeeze(b"")
+    blob_digest = writer.finish()
+    return "sha256:" + digest.hexdigest(), blob_digest, writer.size
+
+
+class _DigestCounter:
+    """Computes the digest and size of the data written to it."""
+
+    def __init__(self) -> None:
+        self._hash = hashlib.sha256()
+        self.size = 0
+
+    def write(self, data: bytes) -> None:
+        self._hash.update(data)
+        self.size += len(data)
+
+    @property
+    def digest(self) -> str:
+        return "sha256:" + self._hash.hexdigest()
+
+
+def read_growing_file(path: Path, announcements: int) -> Iterator[bytes]:
+    """Yield the bytes of a file that is still being written.
+
+    Each line on the descriptor `announcements` is the number of bytes available so far. EOF on it means that the file is
+    complete.
+    """
+    with open(path, "rb", buffering=0) as file, open(announcements, "rb", buffering=0, closefd=False) as lines:
+        position, text = 0, b""
+        while told := lines.read(4096):
+            text = (text + told)[-64:]
+            whole = text.rpartition(b"\n")[0].rpartition(b"\n")[2]
+            while position < int(whole or 0):
+                if not (data := file.read(min(CHUNK_SIZE, int(whole) - position))):
+                    raise InvalidArgument("the blob is shorter than announced")
+                position += len(data)
+                yield data
+        os.fsync(file.fileno())
+
+
+def unpack_tar(plain: Iterator[bytes], folder: Path, options: ExtractOptions, form: str) -> TarExtractor | InodeTree:
+    """Unpack a tar as files in the new `folder`, or as a sibling EROFS image with `folder` as its mount point."""
+    if form == FORMAT_FILES:
+        return extract_tar(plain, folder, options)
+    from worker.images.erofs.image import write_erofs_image
+
+    tree = write_erofs_image(plain, folder.with_name(EROFS_FILENAME), options)
+    folder.mkdir()
+    os.chown(folder, tree.root.uid, tree.root.gid)
+    folder.chmod(stat.S_IMODE(tree.root.mode))  # match the image's root while unmounted
+    return tree
+
+
+def extract_tar(plain: Iterator[bytes], folder: Path, options: ExtractOptions, *, new: bool = True) -> TarExtractor:
+    """Extract an uncompressed tar into `folder`, creating it if `new` is set, and sync it to disk."""
+    if new:
+        folder.mkdir(mode=0o755)
+    root = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        with TarExtractor(root, options) as applier:
+            applier.extract(TarSource(plain))
+        syncfs(root)
+    finally:
+        os.close(root)
+    return applier
+
+
+def read_chunks(file: int) -> Iterator[bytes]:
+    while data := os.read(file, CHUNK_SIZE):
+        yield data
+
+
+def read_magic(chunks: Iterator[bytes]) -> bytes:
+    """Return enough bytes to detect the compression, or b"" for an empty archive."""
+    start = b""
+    while len(start) < _MAGIC_LENGTH and (more := next(chunks, b"")):
+        start += more
+    return start
+
+
+def _tee(chunks: Iterator[bytes], sink: Callable[[bytes], Any]) -> Iterator[bytes]:
+    for chunk in chunks:
+        sink(chunk)
+        yield chunk
+
+
+def _gzip_writer(writer: BlobWriter) -> Callable[[bytes], None]:
+    """Return a function that compresses its input into `writer`. Passing b"" finishes the stream."""
+    from isal import isal_zlib
+
+    codec = isal_zlib.compressobj(1, isal_zlib.DEFLATED, 16 + zlib.MAX_WBITS)
+
+    def write(data: bytes) -> None:
+        packed = codec.compress(data) if data else codec.flush()
+        if packed:
+            writer.write(packed)
+
+    return write

@@ -1,0 +1,44 @@
+"""Lists the blobs that this node has or is downloading, for reporting to the managers."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import stat
+
+from common.protocol.wire import IncomingBlob
+from worker.images.layout import StorageLayout
+from worker.images.p2p.downloads import ActiveDownloads
+
+MAX_REPORTED_BLOBS = 2000  # the most recently used ones are reported
+
+
+class BlobInventory:
+    def __init__(self, layout: StorageLayout, arrivals: ActiveDownloads) -> None:
+        self._blob_dir = layout.blobs
+        self._downloads = arrivals
+
+    async def scan(self) -> dict[bytes, bool]:
+        """Map the raw digest of each stored blob to whether it is public."""
+        return await asyncio.to_thread(self._scan)
+
+    def _scan(self) -> dict[bytes, bool]:
+        found = list[tuple[float, str, bool]]()
+        with os.scandir(self._blob_dir) as entries:
+            for entry in entries:
+                if len(entry.name) != 64:  # a temporary file
+                    continue
+                try:
+                    status = entry.stat(follow_symlinks=False)
+                except FileNotFoundError:
+                    continue
+                found.append((status.st_mtime, entry.name, bool(status.st_mode & stat.S_IROTH)))
+        found.sort(reverse=True)
+        return {bytes.fromhex(name): public for _, name, public in found[:MAX_REPORTED_BLOBS]}
+
+    def downloading(self) -> list[IncomingBlob]:
+        parts = self._downloads.partial_blobs()
+        return [
+            IncomingBlob(bytes.fromhex(part.digest.removeprefix("sha256:")), part.public, part.from_upstream)
+            for part in parts
+        ]

@@ -1,0 +1,173 @@
+"""Reports this node's blobs to the managers and queries them for blob sources, over the node's session.
+
+Without a session, blobs come from the upstream registry.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import suppress
+
+from common.errors import Unavailable
+from common.ids import object_id
+from common.protocol import wire
+from worker.images.p2p.inventory import BlobInventory
+
+RESPONSE_TIMEOUT = 10.0  # seconds to wait for a manager's reply
+RECONNECT_GRACE_PERIOD = 3.0  # seconds to wait for a new session after losing one
+FULL_REPORT_JITTER = 2.0  # maximum seconds; many nodes may send full reports together
+REPORT_DEBOUNCE = 0.05  # seconds to batch changes
+REPORT_INTERVAL = 10.0  # seconds between reports of running downloads
+MAX_DIGESTS_PER_MESSAGE = 1000
+
+Send = Callable[[wire.Message], Awaitable[None]]
+
+
+class BlobLocator:
+    """Exchanges blob locations with the managers. Each session runs `serve` and passes its messages to `receive`.
+
+    `grant_key` and `removed_nodes` are the latest values from the managers.
+    """
+
+    def __init__(self, inventory: BlobInventory) -> None:
+        self._inventory = inventory
+        self._send: Send | None = None
+        self._disconnected_at = -RECONNECT_GRACE_PERIOD  # event loop time when the last session ended
+        self._reconnected = asyncio.Event()
+        self._pending_requests: dict[str, asyncio.Future[wire.BlobSourceReply]] = {}
+        self._changed = asyncio.Event()
+        self._reported: dict[bytes, bool] = {}  # raw digest → is public
+        self._abandoned: list[bytes] = []
+        self._needs_full_report = False
+        self.grant_key = b""
+        self.removed_nodes: frozenset[str] = frozenset()
+        self.on_removed: Callable[[frozenset[str]], None] = lambda removed: None
+
+    def schedule_report(self) -> None:
+        """Schedule a report because the node's blobs have changed."""
+        self._changed.set()
+
+    def report_abandoned(self, digest: str) -> None:
+        """Report that the download of a blob was abandoned."""
+        self._abandoned.append(raw_digest(digest))
+        self._changed.set()
+
+    @property
+    def connected(self) -> bool:
+        """Return whether there is a session with a manager."""
+        return self._send is not None
+
+    def receive(self, message: wire.BlobSourceReply | wire.Recount | wire.MembershipUpdate) -> None:
+        match message:
+            case wire.BlobSourceReply():
+                waiting = self._pending_requests.get(message.id)
+                if waiting is not None and not waiting.done():
+                    waiting.set_result(message)
+            case wire.Recount():
+                self._needs_full_report = True
+                self._changed.set()
+            case wire.MembershipUpdate():
+                self.grant_key, self.removed_nodes = message.grant_key, frozenset(message.removed)
+                self.on_removed(self.removed_nodes)
+
+    async def _wait_for_session(self) -> Send:
+        """Return the current session's send function, waiting briefly if one was just lost. Raises Unavailable."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(self._disconnected_at + RECONNECT_GRACE_PERIOD):
+                while self._send is None:
+                    self._reconnected.clear()
+                    await self._reconnected.wait()
+        if self._send is None:
+            raise Unavailable("no manager can be asked which node has the blob")
+        return self._send
+
+    async def find_source(
+        self,
+        digest: str,
+        *,
+        proved: bool = False,
+        public: bool = False,
+        avoid: Iterable[str] = (),
+        upstream: bool = True,
+        joins: bool = True,
+    ) -> wire.BlobSourceReply:
+        """Request a source for a blob. Raises Unavailable if no manager responds."""
+        question = wire.BlobSourceRequest(
+            id=object_id(),
+            digest=raw_digest(digest),
+            proved=proved,
+            public=public,
+            avoid=[*avoid],
+            upstream=upstream,
+            joins=joins,
+        )
+        try:
+            async with asyncio.timeout(RESPONSE_TIMEOUT):
+                while True:
+                    with suppress(ConnectionError):
+                        return await self._request(await self._wait_for_session(), question)
+                    await asyncio.sleep(REPORT_DEBOUNCE)  # the session closed; retry on the next one
+        except TimeoutError:
+            raise Unavailable("the manager does not answer which node has the blob") from None
+
+    async def _request(self, send: Send, question: wire.BlobSourceRequest) -> wire.BlobSourceReply:
+        """Send a request and wait for its reply. Raises ConnectionError if the session closes first."""
+        waiting: asyncio.Future[wire.BlobSourceReply] = asyncio.get_running_loop().create_future()
+        self._pending_requests[question.id] = waiting
+        try:
+            await send(question)
+            return await waiting
+        finally:
+            del self._pending_requests[question.id]
+
+    async def serve(self, send: Send) -> None:
+        """Report the node's blobs for the duration of a session."""
+        self._reported, self._send = {}, send
+        self._reconnected.set()
+        try:
+            await asyncio.sleep(random.random() * FULL_REPORT_JITTER)
+            while True:
+                await self._send_report(send)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(REPORT_INTERVAL):
+                        await self._changed.wait()
+                        await asyncio.sleep(
+                            random.random() * FULL_REPORT_JITTER if self._needs_full_report else REPORT_DEBOUNCE
+                        )
+        finally:
+            self._send = None
+            self._disconnected_at = asyncio.get_running_loop().time()
+            for waiting in self._pending_requests.values():
+                if not waiting.done():
+                    waiting.set_exception(ConnectionResetError("the session has ended"))
+
+    async def _send_report(self, send: Send) -> None:
+        self._changed.clear()
+        if self._needs_full_report:
+            self._reported, self._needs_full_report = {}, False
+        now = await self._inventory.scan()
+        gained = [digest for digest, public in now.items() if self._reported.get(digest) != public]
+        receiving = self._inventory.downloading()
+        again = {arriving.digest for arriving in receiving}  # reporting these as lost would deregister the downloads
+        lost = [*self._abandoned, *(digest for digest in self._reported if digest not in now and digest not in again)]
+        self._abandoned.clear()
+        self._reported = now
+        for digests in _batches(lost):
+            await send(wire.Holds(lost=digests))
+        for digests in _batches(gained):
+            public = [digest for digest in digests if now[digest]]
+            await send(wire.Holds(public=public, private=[digest for digest in digests if not now[digest]]))
+        if receiving:
+            await send(wire.Holds(receiving=receiving[:MAX_DIGESTS_PER_MESSAGE]))
+
+
+def raw_digest(digest: str) -> bytes:
+    """Convert a digest to its binary wire format."""
+    return bytes.fromhex(digest.removeprefix("sha256:"))
+
+
+def _batches(digests: list[bytes]) -> Iterator[list[bytes]]:
+    for at in range(0, len(digests), MAX_DIGESTS_PER_MESSAGE):
+        yield digests[at : at + MAX_DIGESTS_PER_MESSAGE]

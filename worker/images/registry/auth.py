@@ -1,0 +1,162 @@
+"""Authenticates registry clients on non-loopback addresses with HTTP Basic over TLS, against an `htpasswd -B` file or the
+cluster's users.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import binascii
+import ctypes
+import ctypes.util
+import hashlib
+import hmac
+import os
+import time
+from collections.abc import Collection
+from functools import cache
+from pathlib import Path
+
+from aiohttp import web
+
+from common.api import http
+from common.auth.caller import ADMIN, DEPLOY, VIEW, Caller
+from common.errors import Unauthorized, Unavailable
+from common.fs.textfiles import read_text, settings_lines
+from common.protocol.users_api import is_token
+from worker.images.registry.errors import RegistryError
+from worker.membership.authenticator import AuthenticatedUser, UserAuthenticator
+
+CALLER_KEY: web.RequestKey[Caller] = web.RequestKey("asker", Caller)
+_AUTH_CACHE_TTL = 300.0  # seconds; avoids repeating the deliberately slow hash
+_CRYPT_DATA_SIZE = 1 << 15  # size of libcrypt's struct crypt_data
+_UNKNOWN_USER_HASH = "$2y$05$abcdefghijklmnopqrstuuJ1qOv1m7c1v0rJm8mVYtGm0wR0m0m0m"  # equalizes timing
+
+
+class RegistryAuthenticator:
+    """Authenticates requests. The htpasswd `file` ("" for none) is reloaded when it changes."""
+
+    def __init__(self, file: str, users: UserAuthenticator | None = None) -> None:
+        self._file = Path(file) if file else None
+        self._users = users
+        self._loaded_mtime = 0.0
+        self._hashes: dict[str, str] = {}
+        self._auth_cache: dict[bytes, float] = {}  # hash of a valid header → expiry time
+        self._salt = os.urandom(16)
+
+    @web.middleware
+    async def authenticate(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
+        """Authenticate the request. Raises RegistryError for invalid credentials, and Unavailable."""
+        given = request.headers.get("Authorization", "")
+        name, password = _parse_basic_auth(given) or ("", "")
+        if self._users is not None and is_token(password):
+            return await self._serve_user(self._users, name, password, request, handler)
+        if not await self._is_valid_header(given):
+            raise _unauthorized_error("an account of this registry is needed here: docker login")
+        request[CALLER_KEY] = Caller(name, address=request.remote or "")
+        return await handler(request)
+
+    async def _serve_user(
+        self, users: UserAuthenticator, name: str, token: str, request: web.Request, handler: http.Handler
+    ) -> web.StreamResponse:
+        try:
+            shown = await authenticate_user(users, name, token)
+        except Unauthorized as error:
+            raise _unauthorized_error(error.message) from None
+        asker = Caller(name, shown.user.role, shown.user.stacks, request.remote or "")
+        check_repository_access(asker, request)
+        request[CALLER_KEY] = asker
+        with users.track_connection(shown, request.transport):
+            return await handler(request)
+
+    async def _is_valid_header(self, header: str) -> bool:
+        self._reload_if_changed()
+        key = hashlib.blake2b(header.encode(), key=self._salt).digest()
+        if self._auth_cache.get(key, 0.0) > time.monotonic():
+            return True
+        account = _parse_basic_auth(header)
+        if account is None:
+            return False
+        name, password = account
+        kept = self._hashes.get(name, _UNKNOWN_USER_HASH)
+        if not hmac.compare_digest(await asyncio.to_thread(crypt, password, kept), kept) or name not in self._hashes:
+            return False
+        self._auth_cache = {k: until for k, until in self._auth_cache.items() if until > time.monotonic()}
+        self._auth_cache[key] = time.monotonic() + _AUTH_CACHE_TTL
+        return True
+
+    def _reload_if_changed(self) -> None:
+        if self._file is None:
+            return
+        try:
+            changed = self._file.stat().st_mtime
+            if changed != self._loaded_mtime:
+                lines = (line.strip().partition(":") for _, line in settings_lines(read_text(self._file)))
+                self._hashes = {name: kept for name, colon, kept in lines if colon}
+                self._loaded_mtime, self._auth_cache = changed, {}
+        except OSError as error:
+            raise Unavailable(f"the registry's accounts in {self._file} cannot be read: {error.strerror}") from None
+        except ValueError as error:
+            raise Unavailable(f"the registry's accounts in {self._file} cannot be read: {error}") from None
+
+
+def _unauthorized_error(sentence: str) -> RegistryError:
+    challenge = {"WWW-Authenticate": 'Basic realm="registry", charset="UTF-8"'}
+    return RegistryError("UNAUTHORIZED", sentence, headers=challenge)
+
+
+def _parse_basic_auth(header: str) -> tuple[str, str] | None:
+    kind, _, text = header.partition(" ")
+    try:
+        name, colon, password = base64.b64decode(text, validate=True).decode().partition(":")
+    except (binascii.Error, UnicodeDecodeError):
+        return None
+    return (name, password) if kind.lower() == "basic" and colon else None
+
+
+def crypt(password: str, kept: str) -> str:
+    """Hash a password with crypt(3), using the method and salt of the stored hash `kept`. Return "*" if that is invalid. Blocking."""
+    if not kept.startswith("$"):
+        return "*"  # DES crypt would accept any text as a salt
+    scratch = ctypes.create_string_buffer(_CRYPT_DATA_SIZE)
+    found = _libcrypt().crypt_r(password.encode(), kept.encode(), scratch)
+    return found.decode() if found and not found.startswith(b"*") else "*"
+
+
+@cache
+def _libcrypt() -> ctypes.CDLL:
+    library = ctypes.CDLL(ctypes.util.find_library("crypt") or "libcrypt.so.1")
+    library.crypt_r.restype = ctypes.c_char_p
+    library.crypt_r.argtypes = (ctypes.c_char_p, ctypes.c_char_p, ctypes.c_char_p)
+    return library
+
+
+async def authenticate_user(users: UserAuthenticator, name: str, token: str) -> AuthenticatedUser:
+    """Authenticate a cluster user by name and token. Raises Unauthorized and Unavailable."""
+    shown = await users.authenticate_token(token)
+    if shown.user.name != name:
+        raise Unauthorized(f"this token is not that of user {name}")
+    return shown
+
+
+def check_repository_access(asker: Caller, request: web.Request) -> None:
+    """Raise RegistryError unless the caller's role permits the request.
+
+    If a repository's name matches two stacks, the managers determine its owner (manager/state/scoped_view.py).
+    """
+    repository = request.match_info.get("name", "")
+    if asker.role == ADMIN or (asker.role == VIEW and request.method in ("GET", "HEAD")):
+        return
+    if asker.role == DEPLOY and (not repository or belongs_to_stacks(repository, asker.stacks)):
+        return
+    rights = {
+        DEPLOY: f"its stacks' repositories only: STACK, STACK/NAME and STACK-NAME of {', '.join(asker.stacks)}",
+        VIEW: "pulling only",
+    }
+    may = rights.get(asker.role, "nothing in the registry")
+    raise RegistryError("DENIED", f"user {asker.name} has the role {asker.role}, which is for {may}")
+
+
+def belongs_to_stacks(repository: str, stacks: Collection[str]) -> bool:
+    first = repository.partition("/")[0]
+    return any(first == name or first.startswith((f"{name}-", f"{name}_")) for name in map(str.lower, stacks))

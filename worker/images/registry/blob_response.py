@@ -1,0 +1,109 @@
+"""Sends a blob or a range of it (RFC 9110, 14) in response to GET or HEAD, with sendfile or, over TLS, in large chunks."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from collections.abc import Mapping
+from contextlib import aclosing
+from pathlib import Path
+
+from aiohttp import web
+
+from worker.images.registry.content import DownloadReader
+
+_TLS_CHUNK_SIZE = 256 << 10  # bytes; small chunks cost ten times as much to encrypt
+_READ_SIZE = 1 << 20
+_SEND_BUFFER_SIZE = 4 << 20  # bytes; large, so loopback clients need fewer loop iterations
+
+
+async def send_file(request: web.Request, path: Path, tag: str, headers: Mapping[str, str]) -> web.StreamResponse:
+    """Send a file. `tag` is its immutable ETag. Raises FileNotFoundError."""
+    with path.open("rb") as file:
+        response, part = _build_response(request, os.fstat(file.fileno()).st_size, tag, headers)
+        if part and request.method != "HEAD":
+            await response.prepare(request)
+            await _send_range(request, response, file.fileno(), part.start, part.stop)
+            await response.write_eof()
+        return response
+
+
+async def send_download(
+    request: web.Request, arrival: DownloadReader, size: int, tag: str, headers: Mapping[str, str]
+) -> web.StreamResponse:
+    """Send a blob that is still downloading. The final chunk is sent only after the blob has been verified."""
+    response, part = _build_response(request, size, tag, headers)
+    if part and request.method != "HEAD":
+        async with aclosing(arrival.read_range(part)) as pieces:
+            first = await anext(pieces)  # an error before the first chunk can still set the status
+            await response.prepare(request)
+            await response.write(first)
+            async for piece in pieces:
+                await response.write(piece)
+        await response.write_eof()
+    return response
+
+
+def _build_response(
+    request: web.Request, size: int, tag: str, headers: Mapping[str, str]
+) -> tuple[web.StreamResponse, range]:
+    """Return the response and the byte range to send, which is empty if there is no body."""
+    headers = {**headers, "ETag": f'"{tag}"', "Accept-Ranges": "bytes"}
+    if is_not_modified(request, tag):
+        return web.Response(status=304, headers={"ETag": f'"{tag}"'}), range(0)
+    part = _requested_range(request, size, tag)
+    if part is None:
+        return web.Response(status=416, headers={"Content-Range": f"bytes */{size}"}), range(0)
+    status = 200
+    if _should_honor_range(request, tag):
+        status, headers["Content-Range"] = 206, f"bytes {part.start}-{part.stop - 1}/{size}"
+    headers["Content-Length"] = str(len(part))
+    if not part or request.method == "HEAD":
+        return web.Response(status=status, headers=headers), range(0)
+    return web.StreamResponse(status=status, headers=headers), part
+
+
+def is_not_modified(request: web.Request, tag: str) -> bool:
+    """Return whether If-None-Match shows that the client already has this content."""
+    return any(known.value in (tag, "*") for known in request.if_none_match or ())
+
+
+def _should_honor_range(request: web.Request, tag: str) -> bool:
+    """Return whether to honor the Range header. A mismatched If-Range or multiple ranges get the whole content."""
+    text = request.headers.get("Range", "")
+    condition = request.headers.get("If-Range")
+    return text.startswith("bytes=") and "," not in text and condition in (None, f'"{tag}"')
+
+
+def _requested_range(request: web.Request, size: int, tag: str) -> range | None:
+    """Return the requested byte range, or None if it is unsatisfiable."""
+    if not _should_honor_range(request, tag):
+        return range(size)
+    try:
+        asked = request.http_range
+    except ValueError:
+        return None
+    if asked.start is None:
+        return range(size)
+    begin = max(size + asked.start, 0) if asked.start < 0 else asked.start
+    end = min(size if asked.stop is None else asked.stop, size)
+    return range(begin, end) if begin < end else None
+
+
+async def _send_range(request: web.Request, response: web.StreamResponse, file: int, begin: int, end: int) -> None:
+    transport = request.transport
+    if transport is None:
+        raise ConnectionResetError("the client went away")
+    if transport.get_extra_info("ssl_object") is None:
+        transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SEND_BUFFER_SIZE)
+        with os.fdopen(os.dup(file), "rb") as source:
+            await asyncio.get_running_loop().sendfile(transport, source, begin, end - begin)
+        return
+    while begin < end:
+        data = memoryview(await asyncio.to_thread(os.pread, file, min(_READ_SIZE, end - begin), begin))
+        if not data:
+            raise ConnectionResetError("the file ended early")
+        begin += len(data)
+        for at in range(0, len(data), _TLS_CHUNK_SIZE):
+            await response.write(data[at : at + _TLS_CHUNK_SIZE])

@@ -1,0 +1,68 @@
+"""Serves the endpoints that pull and delete blobs. Uploads are in worker/images/registry/upload_endpoints.py."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from common.protocol.registry_api import Blob
+from worker.images.registry import names
+from worker.images.registry.blob_response import send_download, send_file
+from worker.images.registry.content import RegistryContent
+from worker.images.registry.errors import RegistryError, missing_content_error
+from worker.images.registry.metadata import RegistryMetadata
+from worker.images.registry.pull_through import PullThroughCache
+
+_STREAMING_THRESHOLD = 1 << 20  # bytes; smaller blobs are fetched fully before sending
+
+
+class BlobEndpoints:
+    def __init__(self, directory: RegistryMetadata, content: RegistryContent, caches: PullThroughCache) -> None:
+        self._directory = directory
+        self._content = content
+        self._caches = caches
+
+    def routes(self) -> list[web.RouteDef]:
+        path = "/v2/{name:.+}/blobs/{digest}"
+        return [web.get(path, self.get), web.delete(path, self.remove)]
+
+    async def get(self, request: web.Request) -> web.StreamResponse:
+        """Serve GET and HEAD."""
+        repository, digest = _repository_and_digest(request)
+        blob = await self._find(repository, digest)
+        headers = {"Content-Type": "application/octet-stream", "Docker-Content-Digest": digest}
+        if request.method == "HEAD" and blob.content_digest not in self._content:
+            return _head_response(blob, headers)
+        cached = self._caches.find(repository)
+        upstream = self._caches.blob_upstream(cached) if cached else None
+        if blob.size > _STREAMING_THRESHOLD and blob.content_digest not in self._content:
+            async with self._content.stream_download(blob.content_digest, blob.size, upstream) as arrival:
+                return await send_download(request, arrival, blob.size, digest, headers)
+        async with self._content.local_file(blob.content_digest, blob.size, upstream) as path:
+            return await send_file(request, path, digest, headers)
+
+    async def _find(self, repository: str, digest: str) -> Blob:
+        found = await self._directory.find_blob(repository, digest)
+        if found.blob is None:
+            raise missing_content_error("blob", repository, digest, known=found.known)
+        return found.blob
+
+    async def remove(self, request: web.Request) -> web.Response:
+        repository, digest = _repository_and_digest(request)
+        told = await self._directory.delete(repository, digest, blob=True)
+        if told.users:
+            raise RegistryError(
+                "UNSUPPORTED",
+                f"{digest} is part of manifests in {repository}, remove these first: {', '.join(told.users[:5])}",
+            )
+        if not told.done:
+            raise missing_content_error("blob", repository, digest, known=told.known)
+        return web.Response(status=202)
+
+
+def _repository_and_digest(request: web.Request) -> tuple[str, str]:
+    return names.requested_repository(request), names.validate_digest(request.match_info["digest"])
+
+
+def _head_response(blob: Blob, headers: dict[str, str]) -> web.Response:
+    told = {"ETag": f'"{blob.digest}"', "Accept-Ranges": "bytes", "Content-Length": str(blob.size)}
+    return web.Response(headers={**headers, **told})

@@ -1,0 +1,190 @@
+"""Stores the registry's blobs on this node by SHA-256 digest, and fetches missing ones from other nodes.
+
+A blob is synced to disk before it is announced.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from common.errors import NotFound, Unavailable
+from worker.images.components import ImageComponents
+from worker.images.p2p.partial_blob import SEND_CHUNK_SIZE, BlobStream, PartialBlob
+from worker.images.p2p.source import BlobRequest, Upstream
+from worker.images.registry.base import PeerBlobs
+from worker.images.registry.metadata import RegistryMetadata
+from worker.images.registry.retention import RetainedBlobs
+
+MAX_RETRY_ROUNDS = 4  # each round tries every holder once
+RETRY_DELAY = 0.3  # seconds between rounds
+DOWNLOAD_POLL_INTERVAL = 0.01  # seconds between checks for the start of a download
+
+
+class RegistryContent:
+    def __init__(
+        self, parts: ImageComponents, holdings: RetainedBlobs, peers: PeerBlobs, directory: RegistryMetadata
+    ) -> None:
+        self._components = parts
+        self._retained = holdings
+        self.peers = peers
+        self._directory = directory
+
+    def __contains__(self, digest: str) -> bool:
+        return digest in self._components.blobs
+
+    async def adopt(self, file: Path, digest: str) -> None:
+        """Move an already verified file into the store. Raises NoSpace."""
+        await asyncio.to_thread(self._retained.add, digest)
+        if digest not in self:
+            with self._components.pins.pin_scope() as hold:
+                await self._components.blobs.adopt(hold, file, digest)
+        self.peers.announce_blobs()
+
+    async def put(self, digest: str, data: bytes) -> None:
+        """Store a manifest whose `data` matches `digest`. Raises NoSpace."""
+        await asyncio.to_thread(self._retained.add, digest)
+        with self._components.pins.pin_scope() as hold:
+            await self._components.blobs.put(hold, data)
+        self.peers.announce_blobs()
+
+    async def read(self, digest: str, size: int, upstream: Upstream | None = None) -> bytes:
+        """Return a whole manifest. Raises Unavailable if no node that has it is reachable."""
+        async with self.local_file(digest, size, upstream) as path:
+            return await asyncio.to_thread(path.read_bytes)
+
+    @asynccontextmanager
+    async def stream_download(
+        self, digest: str, size: int, upstream: Upstream | None = None
+    ) -> AsyncIterator[DownloadReader]:
+        """Start fetching a blob and yield a reader for it. Exiting early cancels the download."""
+        fetching = asyncio.ensure_future(self._fetch(digest, size, upstream))
+        try:
+            yield DownloadReader(digest, self.peers, fetching)
+        finally:
+            fetching.cancel()
+            await asyncio.wait([fetching])
+
+    async def _fetch(self, digest: str, size: int, upstream: Upstream | None) -> Path:
+        async with self.local_file(digest, size, upstream) as path:
+            return path
+
+    @asynccontextmanager
+    async def local_file(self, digest: str, size: int, upstream: Upstream | None = None) -> AsyncIterator[Path]:
+        """Yield the blob's local file, fetching it if necessary and pinning it during the block. Raises Unavailable."""
+        with self._components.pins.pin_scope() as hold:
+            hold.add(digest)
+            if digest not in self:
+                try:
+                    await self.peers.ensure_blob(
+                        hold,
+                        BlobRequest(digest, proved=True, public=True, cached=True),
+                        size,
+                        upstream or self.replica_upstream(),
+                    )
+                except NotFound as error:
+                    raise Unavailable(f"{error.message}: no node that has it can be reached, try again later") from None
+            yield self._components.blobs.path(digest)
+
+    def replica_upstream(self) -> ReplicaUpstream:
+        """Return an upstream that reads from the nodes holding a blob's replicas."""
+        return ReplicaUpstream(self._directory, self.peers)
+
+    async def retain(self, digest: str, size: int) -> None:
+        """Fetch the blob and protect it from garbage collection. Raises Unavailable."""
+        async with self.local_file(digest, size):
+            await asyncio.to_thread(self._retained.add, digest)
+
+
+class ReplicaUpstream:
+    """Implements `Upstream` by reading from the nodes that hold a replica of a registry blob.
+
+    This is the last resort. Replica locations are durable in the managers' store, whereas the shared cache's (worker/images/p2p) are
+    only in memory.
+    """
+
+    def __init__(self, directory: RegistryMetadata, peers: PeerBlobs) -> None:
+        self._directory = directory
+        self._peers = peers
+        self._failed_nodes: set[str] = set()
+        self._current_node = ""
+        self._rounds = 0
+
+    @asynccontextmanager
+    async def open(self, digest: str, offset: int) -> AsyncIterator[BlobStream]:
+        sources = await self._directory.find_sources(digest)
+        source = next((source for source in sources if source.node_id not in self._failed_nodes), None)
+        self._current_node = source.node_id if source is not None else ""
+        if source is None:
+            raise NotFound(f"no node that keeps {digest} can be reached")
+        async with self._peers.open(source, digest, offset) as stream:
+            yield stream
+
+    async def handle_failure(self, error: Exception, *, progressed: bool) -> None:
+        if progressed:
+            self._rounds = 0
+        if self._current_node:
+            self._failed_nodes.add(self._current_node)
+            return
+        self._rounds += 1
+        if not self._failed_nodes or self._rounds >= MAX_RETRY_ROUNDS:
+            raise error
+        self._failed_nodes.clear()
+        await asyncio.sleep(RETRY_DELAY)
+
+
+class DownloadReader:
+    """Streams a blob to a client while it downloads. The final chunk is withheld until the digest has been verified.
+
+    `fetching` completes when the blob is in the store.
+    """
+
+    def __init__(self, digest: str, peers: PeerBlobs, fetching: asyncio.Future[Path]) -> None:
+        self._digest = digest
+        self._peers = peers
+        self._download = fetching
+
+    async def read_range(self, wanted: range) -> AsyncGenerator[bytes, None]:
+        """Yield the byte range `wanted`. Raises the download's error, or Unavailable if the received data was corrupt."""
+        position, kept = wanted.start, b""
+        part = await self._wait_for_partial_blob()
+        if part is not None:
+            try:
+                async for chunk in part.read_from(position):
+                    chunk = chunk[: wanted.stop - position]
+                    position += len(chunk)
+                    if kept:
+                        yield kept
+                    kept = chunk
+                    if position >= wanted.stop:
+                        break
+            except ConnectionAbortedError:
+                raise Unavailable(
+                    f"the received content of {self._digest} was damaged, and is fetched again: try again"
+                ) from None
+        path = await self._download
+        if kept:
+            yield kept
+        if position < wanted.stop:
+            async for data in _read_file_range(path, range(position, wanted.stop)):
+                yield data
+
+    async def _wait_for_partial_blob(self) -> PartialBlob | None:
+        """Wait for the download to start and return it, or return None if it has already finished."""
+        while not self._download.done():
+            if (part := self._peers.active_download(self._digest)) is not None:
+                return part
+            await asyncio.wait([self._download], timeout=DOWNLOAD_POLL_INTERVAL)
+        return None
+
+
+async def _read_file_range(path: Path, wanted: range) -> AsyncGenerator[bytes, None]:
+    with path.open("rb") as file:
+        file.seek(wanted.start)
+        left = len(wanted)
+        while left:
+            data = await asyncio.to_thread(file.read, min(SEND_CHUNK_SIZE, left))
+            left -= len(data)
+            yield data

@@ -1,0 +1,93 @@
+"""Serves the endpoints that list tags, repositories and referrers."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+from urllib.parse import urlencode
+
+from aiohttp import web
+
+from common.api import http
+from common.protocol.registry_api import FindReferrers, ListRequest, Manifest, NameList
+from worker.images.config import INDEX_TYPE
+from worker.images.registry import manifest_parser, names
+from worker.images.registry.content import RegistryContent
+from worker.images.registry.errors import RegistryError
+from worker.images.registry.metadata import RegistryMetadata
+
+
+class ListingEndpoints:
+    def __init__(self, directory: RegistryMetadata, content: RegistryContent) -> None:
+        self._directory = directory
+        self._content = content
+
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.get("/v2/", self.version),
+            web.get("/v2/_catalog", self.repositories),
+            web.get("/v2/{name:.+}/tags/list", self.tags),
+            web.get("/v2/{name:.+}/referrers/{digest}", self.referrers),
+        ]
+
+    async def version(self, _: web.Request) -> web.Response:
+        return http.json_response({})
+
+    async def repositories(self, request: web.Request) -> web.Response:
+        found = await self._directory.list_names(_parse_page(request, ""))
+        return _paginated_response(request, {"repositories": found.names}, found)
+
+    async def tags(self, request: web.Request) -> web.Response:
+        repository = names.validate_repository(request.match_info["name"])
+        found = await self._directory.list_names(_parse_page(request, repository))
+        if not found.known:
+            raise RegistryError("NAME_UNKNOWN", f"there is no repository {repository}")
+        return _paginated_response(request, {"name": repository, "tags": found.names}, found)
+
+    async def referrers(self, request: web.Request) -> web.Response:
+        """List a manifest's referrers. Never responds with 404, which clients take to mean that the API is unsupported."""
+        repository = names.validate_repository(request.match_info["name"])
+        subject, kind = names.validate_digest(request.match_info["digest"]), request.query.get("artifactType", "")
+        found = await self._directory.find_referrers(
+            FindReferrers(
+                repository=repository, subject=subject, artifact_type=kind, last=request.query.get("last", "")
+            )
+        )
+        shown = await asyncio.gather(*map(self._descriptor, found.manifests))
+        answer = http.json_response({"schemaVersion": 2, "mediaType": INDEX_TYPE, "manifests": shown})
+        answer.content_type = INDEX_TYPE
+        if kind:
+            answer.headers["OCI-Filters-Applied"] = "artifactType"
+        if found.more:
+            query = {"last": found.manifests[-1].digest} | ({"artifactType": kind} if kind else {})
+            answer.headers["Link"] = _next_link(request, query)
+        return answer
+
+    async def _descriptor(self, found: Manifest) -> dict[str, Any]:
+        data = await self._content.read(found.content_digest, found.size)
+        shown: dict[str, Any] = {"mediaType": found.media_type, "digest": found.digest, "size": found.size}
+        if found.artifact_type:
+            shown["artifactType"] = found.artifact_type
+        if annotations := manifest_parser.parse_manifest_info(data, found.media_type).annotations:
+            shown["annotations"] = annotations
+        return shown
+
+
+def _parse_page(request: web.Request, repository: str) -> ListRequest:
+    text = request.query.get("n")
+    if text is not None and not text.isdecimal():
+        raise RegistryError("UNSUPPORTED", f"the parameter n is a number, 0 or more, not {text!r}", status=400)
+    return ListRequest(
+        repository=repository, last=request.query.get("last", ""), limit=None if text is None else int(text)
+    )
+
+
+def _paginated_response(request: web.Request, shown: dict[str, Any], found: NameList) -> web.Response:
+    answer = http.json_response(shown)
+    if found.more:
+        answer.headers["Link"] = _next_link(request, {"n": request.query["n"], "last": found.names[-1]})
+    return answer
+
+
+def _next_link(request: web.Request, query: dict[str, str]) -> str:
+    return f'<{request.path}?{urlencode(query)}>; rel="next"'

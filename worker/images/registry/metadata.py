@@ -1,0 +1,98 @@
+"""Reads and writes the registry's metadata on the managers. Nothing is cached, so every node sees changes immediately."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TypeVar
+
+import msgspec
+
+from common.protocol import registry_api
+from common.protocol.registry_api import (
+    Blob,
+    DeleteResult,
+    FoundBlob,
+    FoundManifest,
+    MissingDigests,
+    NameList,
+    PutManifest,
+    Referrers,
+)
+from common.protocol.wire import BlobSourceReply
+from worker.images.registry.base import RegistryManagerClient
+
+T = TypeVar("T")
+
+
+class RegistryMetadata:
+    """Wraps each manager call with its response type. Every method raises Unavailable if no manager is reachable."""
+
+    def __init__(self, managers: RegistryManagerClient) -> None:
+        self._managers = managers
+
+    @property
+    def node_id(self) -> str:
+        return self._managers.node_id
+
+    async def find_manifest(self, repository: str, reference: str) -> FoundManifest:
+        asked = registry_api.FindManifest(repository=repository, reference=reference)
+        return await self._call(registry_api.FIND_MANIFEST, asked, FoundManifest)
+
+    async def find_blob(self, repository: str, digest: str) -> FoundBlob:
+        asked = registry_api.FindBlob(repository=repository, digest=digest)
+        return await self._call(registry_api.FIND_BLOB, asked, FoundBlob)
+
+    async def put_manifest(self, given: PutManifest) -> Sequence[str]:
+        """Store a manifest. If it references digests that its repository lacks, store nothing and return them."""
+        return (await self._call(registry_api.PUT_MANIFEST, given, MissingDigests)).digests
+
+    async def put_blob(self, repository: str, blob: Blob) -> None:
+        given = registry_api.PutBlob(node_id=self.node_id, repository=repository, blob=blob)
+        await self._call(registry_api.PUT_BLOB, given, type(None))
+
+    async def mount(self, repository: str, digest: str, source: str) -> Blob | None:
+        given = registry_api.MountBlob(repository=repository, digest=digest, source=source)
+        return await self._call(registry_api.MOUNT, given, Blob | None)  # type: ignore[arg-type]
+
+    async def delete(self, repository: str, reference: str, *, blob: bool = False) -> DeleteResult:
+        given = registry_api.DeleteRequest(repository=repository, reference=reference, blob=blob)
+        return await self._call(registry_api.DELETE, given, DeleteResult)
+
+    async def list_names(self, page: registry_api.ListRequest) -> NameList:
+        """Return a page of the repository's tags, or of repositories if the page names none."""
+        return await self._call(registry_api.TAGS if page.repository else registry_api.REPOSITORIES, page, NameList)
+
+    async def find_referrers(self, asked: registry_api.FindReferrers) -> Referrers:
+        return await self._call(registry_api.REFERRERS, asked, Referrers)
+
+    async def under_replicated(self, digests: Sequence[str]) -> Sequence[str]:
+        """Return the digests that have fewer replicas than the cluster should and can provide."""
+        return (
+            await self._call(
+                registry_api.CHECK_REPLICATION,
+                registry_api.CheckReplication(digests=[*digests]),
+                registry_api.ReplicationStatus,
+            )
+        ).waiting
+
+    async def report_held(self, digests: Sequence[str]) -> None:
+        await self._call(
+            registry_api.REPORT_HELD, registry_api.HeldContent(node_id=self.node_id, digests=[*digests]), type(None)
+        )
+
+    async def find_sources(self, digest: str) -> Sequence[BlobSourceReply]:
+        """Return the reachable nodes that hold this blob."""
+        asked = registry_api.FindSources(node_id=self.node_id, digest=digest)
+        return (await self._call(registry_api.FIND_SOURCES, asked, registry_api.Sources)).sources
+
+    async def usage(self) -> registry_api.RegistryUsage:
+        return await self._call(registry_api.USAGE, registry_api.Message(), registry_api.RegistryUsage)
+
+    async def collect_garbage(self, given: registry_api.CollectGarbage) -> registry_api.CollectionResult:
+        return await self._call(registry_api.COLLECT, given, registry_api.CollectionResult)
+
+    async def configure(self, given: registry_api.ConfigureRequest) -> None:
+        await self._call(registry_api.CONFIGURE, given, type(None))
+
+    async def _call(self, path: str, body: msgspec.Struct, kind: type[T]) -> T:
+        return msgspec.json.decode(await self._managers.call(path, body), type=kind)

@@ -1,0 +1,227 @@
+"""Implements a pull-through cache for other registries.
+
+localhost:5000/NAME/… is fetched once from the registry NAME, stored by the cluster and served even while that registry is
+unreachable. Tags are revalidated periodically with HEAD, which does not count toward pull quotas. Digests are immutable and are
+never revalidated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+import structlog
+from yarl import URL
+
+from common.errors import NotFound, ShoalError, Unavailable
+from common.protocol.registry_api import Manifest, PutManifest
+from common.settings import Settings
+from common.text.image_reference import DEFAULT_DOMAIN, Reference
+from worker.host.locks import KeyedLocks
+from worker.host.registry_errors import RegistryError
+from worker.images.distribution.credentials import ANONYMOUS, Credentials
+from worker.images.distribution.endpoints import RegistryEndpoint, is_insecure, registry_endpoints
+from worker.images.distribution.repository import FetchedManifest, RepositoryClient, RetryState, open_repository
+from worker.images.distribution.transport import NETWORK_ERRORS, RegistryTransport
+from worker.images.p2p.body import BatchedBodyReader
+from worker.images.p2p.partial_blob import BlobStream
+from worker.images.registry import manifest_parser, names
+from worker.images.registry.content import RegistryContent, ReplicaUpstream
+from worker.images.registry.metadata import RegistryMetadata
+
+TAG_TTL = 60.0  # seconds before a tag is revalidated
+UNREACHABLE_ERRORS = (Unavailable, *NETWORK_ERRORS)
+
+log = structlog.get_logger()
+
+
+class CachedRegistry(NamedTuple):
+    """Describes a cached registry. If `endpoint` is None, it is derived from `name`."""
+
+    name: str
+    endpoint: RegistryEndpoint | None = None
+    credentials: Credentials = ANONYMOUS
+
+    @classmethod
+    def parse(cls, text: str, insecure: Sequence[str]) -> CachedRegistry:
+        """Parse NAME or NAME=URL. The URL may contain credentials."""
+        name, _, url = text.partition("=")
+        if not url:
+            return cls(name)
+        parsed = URL(url)
+        account = Credentials(username=parsed.user or "", password=parsed.password or "") if parsed.user else ANONYMOUS
+        bare = str(parsed.with_user(None)).rstrip("/")
+        endpoint = RegistryEndpoint(bare, True)
+        return cls(name, RegistryEndpoint(bare, not is_insecure(endpoint.host, insecure)), account)
+
+
+class CachedRepository(NamedTuple):
+    """Maps a repository of the cluster registry to the upstream repository that it caches."""
+
+    repository: str
+    upstream: CachedRegistry
+    reference: Reference
+
+
+class PullThroughCache:
+    """Fetches content from the cached registries. `run()` registers fetched blobs with the cluster until canceled."""
+
+    def __init__(self, settings: Settings, directory: RegistryMetadata, content: RegistryContent) -> None:
+        self._settings = settings
+        self._upstreams = {
+            u.name: u for u in (CachedRegistry.parse(t, settings.insecure_registries) for t in settings.registry_caches)
+        }
+        self._transport = RegistryTransport(settings, named=True)
+        self._directory = directory
+        self._content = content
+        self._locks = KeyedLocks()
+        self._fetched_queue: asyncio.Queue[tuple[str, str]] = asyncio.Queue()
+
+    def find(self, repository: str) -> CachedRepository | None:
+        """Return the cache mapping for a repository, or None for a regular repository."""
+        first, slash, path = repository.partition("/")
+        upstream = self._upstreams.get(first) if slash else None
+        if upstream is None:
+            return None
+        if first == DEFAULT_DOMAIN and "/" not in path:
+            path = f"library/{path}"
+        return CachedRepository(repository, upstream, Reference(first, path))
+
+    # -- manifests
+
+    async def get_manifest(self, cached: CachedRepository, reference: str, known: Manifest | None) -> Manifest | None:
+        """Return the upstream's manifest, the cached one if the upstream is unreachable, or None if it has none. Raises Unavailable."""
+        if known is not None and (names.is_digest(reference) or _age(known) < TAG_TTL):
+            return known
+        async with self._locks[f"{cached.repository} {reference}"]:
+            known = (await self._directory.find_manifest(cached.repository, reference)).manifest
+            if known is not None and _age(known) < TAG_TTL:
+                return known
+            try:
+                return await self._refresh_manifest(cached, reference, known)
+            except RegistryError as refusal:
+                if refusal.status in (401, 403, 404):
+                    return None
+                reason = refusal.text
+            except UNREACHABLE_ERRORS as error:
+                reason = str(error) or type(error).__name__
+        if known is None:
+            raise Unavailable(
+                f"registry {cached.upstream.name} does not answer, and {reference} is not cached: {reason}"
+            )
+        log.info("a cached registry does not answer", registry=cached.upstream.name, reason=reason)
+        return known
+
+    async def _refresh_manifest(self, cached: CachedRepository, reference: str, known: Manifest | None) -> Manifest:
+        async with self._open_upstream(cached) as repository:
+            if known is not None and await repository.resolve_digest(reference) == known.digest:
+                data = await self._content.read(known.content_digest, known.size)
+                found = FetchedManifest(data, known.media_type, known.digest)
+            else:
+                found = await repository.fetch_manifest(reference)
+        return await self._store_manifest(cached, reference, found)
+
+    async def _store_manifest(self, cached: CachedRepository, reference: str, found: FetchedManifest) -> Manifest:
+        named = manifest_parser.parse_manifest_info(found.data, found.media_type)
+        kept = Manifest(
+            digest=found.digest,
+            size=len(found.data),
+            media_type=named.media_type,
+            artifact_type=named.artifact_type,
+        )
+        await self._content.put(found.digest, found.data)
+        await self._directory.put_manifest(
+            PutManifest(
+                node_id=self._directory.node_id,
+                repository=cached.repository,
+                tags=[] if names.is_digest(reference) else [reference],
+                manifest=kept,
+                blobs=[blob for blob in named.blobs if names.is_sha256(blob.digest)],
+                children=named.children,
+                subject=named.subject,
+                lacking=True,
+            )
+        )
+        return kept
+
+    # -- blobs
+
+    def blob_upstream(self, cached: CachedRepository) -> CacheUpstream:
+        """Return a source for one blob of the repository."""
+        return CacheUpstream(self, cached, self._content.replica_upstream())
+
+    def record_fetched(self, cached: CachedRepository, digest: str) -> None:
+        """Queue a fully fetched blob to be stored permanently."""
+        self._fetched_queue.put_nowait((cached.repository, digest))
+
+    async def run(self) -> None:
+        while True:
+            repository, digest = await self._fetched_queue.get()
+            try:
+                await self._retain_blob(repository, digest)
+            except (ShoalError, OSError) as error:
+                log.warning("a blob of another registry is not kept", digest=digest, reason=str(error))
+
+    async def _retain_blob(self, repository: str, digest: str) -> None:
+        await self._content.peers.wait_for_download(digest)
+        found = (await self._directory.find_blob(repository, digest)).blob
+        if found is not None and digest in self._content:
+            await self._content.retain(digest, found.size)
+            await self._directory.put_blob(repository, found)
+
+    @asynccontextmanager
+    async def _open_upstream(self, cached: CachedRepository) -> AsyncIterator[RepositoryClient]:
+        upstream, reference = cached.upstream, cached.reference
+        places = [upstream.endpoint] if upstream.endpoint else registry_endpoints(reference.domain, self._settings)
+        async with open_repository(self._transport, reference, upstream.credentials, places=places) as repository:
+            yield repository
+
+    @asynccontextmanager
+    async def stream_blob(self, cached: CachedRepository, digest: str, offset: int) -> AsyncIterator[BlobStream]:
+        """Stream a blob from the upstream registry, starting at `offset`."""
+        headers = {"Range": f"bytes={offset}-"} if offset else {}
+        async with (
+            self._open_upstream(cached) as repository,
+            await repository.send("GET", f"{repository.base_url}/blobs/{digest}", headers=headers) as answer,
+        ):
+            yield BlobStream(offset if answer.status == 206 else 0, BatchedBodyReader(answer))
+        self.record_fetched(cached, digest)
+
+
+class CacheUpstream:
+    """Implements `Upstream` for one blob: it tries the nodes that hold a replica, then the cached registry."""
+
+    def __init__(self, caches: PullThroughCache, cached: CachedRepository, holders: ReplicaUpstream) -> None:
+        self._caches = caches
+        self._cached = cached
+        self._holders = holders
+        self._attempts = RetryState(cached.upstream.name)
+        self._use_replicas = True
+
+    @asynccontextmanager
+    async def open(self, digest: str, offset: int) -> AsyncIterator[BlobStream]:
+        if self._use_replicas:
+            async with self._holders.open(digest, offset) as stream:
+                yield stream
+        else:
+            async with self._caches.stream_blob(self._cached, digest, offset) as stream:
+                yield stream
+
+    async def handle_failure(self, error: Exception, *, progressed: bool) -> None:
+        if self._use_replicas:
+            try:
+                await self._holders.handle_failure(error, progressed=progressed)
+            except NotFound:
+                self._use_replicas = False
+            return
+        if progressed:
+            self._attempts.record_progress()
+        await self._attempts.wait_or_raise(error)
+
+
+def _age(known: Manifest) -> float:
+    """Return the seconds since the manifest was last stored."""
+    return (datetime.now(UTC) - known.at).total_seconds() if known.at else TAG_TTL

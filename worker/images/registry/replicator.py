@@ -1,0 +1,94 @@
+"""Stores the registry blobs that the managers assign to this node, reports them, and releases unassigned ones."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+
+import structlog
+
+from common.aio.backoff import Backoff
+from common.aio.timeouts import wait_event
+from common.errors import ShoalError
+from common.protocol.wire import BlobAssignment
+from worker.images.components import ImageComponents
+from worker.images.registry.content import RegistryContent
+from worker.images.registry.metadata import RegistryMetadata
+from worker.images.registry.retention import RetainedBlobs
+
+MAX_CONCURRENT_FETCHES = 4
+RETRY_BACKOFF = (0.25, 30.0)  # initial and maximum delay in seconds
+GRACE_PERIOD = 600.0  # seconds that a new blob is kept without being assigned
+RESYNC_INTERVAL = 60.0
+
+log = structlog.get_logger()
+
+
+class BlobReplicator:
+    def __init__(
+        self, directory: RegistryMetadata, content: RegistryContent, holdings: RetainedBlobs, parts: ImageComponents
+    ) -> None:
+        self._directory = directory
+        self._content = content
+        self._retained = holdings
+        self._components = parts
+        self._desired: Mapping[str, BlobAssignment] | None = None  # None until a manager sends assignments
+        self._changed = asyncio.Event()
+        self._in_progress: set[str] = set()
+        self._confirmed: set[str] = set()  # recently confirmed to be on disk
+        self._slots = asyncio.Semaphore(MAX_CONCURRENT_FETCHES)
+        self.grace_period = GRACE_PERIOD
+
+    def set_desired(self, holds: Mapping[str, BlobAssignment]) -> None:
+        if holds != self._desired:
+            self._desired = holds
+            self._changed.set()
+
+    async def run(self) -> None:
+        """Reconcile the retained blobs with the assignments until canceled."""
+        async with asyncio.TaskGroup() as group:
+            while True:
+                self._changed.clear()
+                for hold in (self._desired or {}).values():
+                    if not (hold.held and self._is_stored(hold)) and hold.digest not in self._in_progress:
+                        self._in_progress.add(hold.digest)
+                        group.create_task(self._replicate(hold.digest), name=f"copy of {hold.digest}")
+                await self._release_unassigned()
+                if not await wait_event(RESYNC_INTERVAL, self._changed):
+                    self._confirmed.clear()
+
+    def _is_stored(self, hold: BlobAssignment) -> bool:
+        digest = hold.digest
+        if digest not in self._confirmed and digest in self._retained and digest in self._content:
+            self._confirmed.add(digest)
+        return digest in self._confirmed
+
+    async def _replicate(self, digest: str) -> None:
+        """Fetch a blob and report it to the managers, retrying until that succeeds or it is no longer assigned."""
+        backoff = Backoff(*RETRY_BACKOFF)
+        try:
+            while (hold := (self._desired or {}).get(digest)) is not None:
+                try:
+                    async with self._slots:
+                        await self._content.retain(digest, hold.size)
+                    await self._directory.report_held([digest])
+                    break
+                except (ShoalError, OSError) as error:
+                    log.warning(
+                        "a blob of the registry is to be kept here and is not yet", digest=digest, reason=str(error)
+                    )
+                await asyncio.sleep(backoff.next_delay())
+        finally:
+            self._in_progress.discard(digest)
+
+    async def _release_unassigned(self) -> None:
+        """Release blobs that are unassigned and past their grace period."""
+        wanted = self._desired
+        if wanted is None:
+            return
+        gone = [name for name in self._retained if name not in wanted and self._retained.age(name) > self.grace_period]
+        self._confirmed.difference_update(gone)
+        for digest in gone:
+            await asyncio.to_thread(self._retained.remove, digest)
+        if gone:
+            await self._components.garbage.collect()

@@ -1,0 +1,160 @@
+"""Manages blob uploads, which are appended in chunks and verified before they move to the blob store.
+
+Each upload is stored in registry/uploads/<uuid>/ as the files `data` and `repository`, so a client can resume after a daemon
+crash. Abandoned uploads are deleted after a day.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import os
+import shutil
+import time
+import uuid
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+from worker.images.layout import translate_disk_full
+from worker.images.p2p.partial_blob import run_in_thread_shielded
+from worker.images.registry.errors import RegistryError
+
+_CHUNK_SIZE = 1 << 20  # bytes per write or read
+_LOCK_TIMEOUT = 10.0  # seconds to wait for the previous request
+_UPLOAD_TTL = 24 * 3600.0  # seconds
+
+
+class BlobUpload:
+    """Represents one upload. `size` is the number of bytes received, and is stable only while no request is writing."""
+
+    def __init__(self, folder: Path, repository: str, known: Any = None) -> None:
+        self.id = folder.name
+        self.directory = folder
+        self.repository = repository
+        self.data_path = folder / "data"
+        self.size = self.data_path.stat().st_size
+        self.closed = False
+        self._lock = asyncio.Lock()
+        self._sha256 = known  # running hash; None unless it covers all the data
+
+    @asynccontextmanager
+    async def exclusive(self) -> AsyncIterator[None]:
+        """Lock the upload for one request, since an earlier one whose client disconnected may still be writing. Raises RegistryError."""
+        try:
+            async with asyncio.timeout(_LOCK_TIMEOUT):
+                await self._lock.acquire()
+        except TimeoutError:
+            raise RegistryError(
+                "BLOB_UPLOAD_INVALID",
+                f"another request is writing to the upload {self.id}: try again later",
+                status=409,
+            ) from None
+        try:
+            if self.closed:
+                raise unknown_upload_error(self.id)
+            yield
+        finally:
+            self._lock.release()
+
+    async def append(self, pieces: AsyncIterator[bytes], limit: int | None = None) -> None:
+        """Append data. Raises NoSpace, or RegistryError if it exceeds `limit` bytes, in which case all of it is discarded."""
+        begin, pending, length = self.size, list[bytes](), 0
+        with self.data_path.open("ab", buffering=0) as file:
+            try:
+                async for piece in pieces:
+                    pending.append(piece)
+                    length += len(piece)
+                    if limit is not None and self.size + length - begin > limit:
+                        self._sha256, length = None, 0
+                        os.truncate(self.data_path, begin)
+                        self.size = begin
+                        raise RegistryError("SIZE_INVALID", f"more than the {limit} bytes came that were announced")
+                    if length >= _CHUNK_SIZE:
+                        ready, pending, length = pending, [], 0
+                        await run_in_thread_shielded(self._write, file.fileno(), ready)
+            finally:
+                if length:
+                    await run_in_thread_shielded(self._write, file.fileno(), pending)
+
+    def _write(self, file: int, pieces: list[bytes]) -> None:
+        with translate_disk_full("the upload"):
+            for piece in pieces:
+                view = memoryview(piece)
+                while view:
+                    view = view[os.write(file, view) :]
+                self.size += len(piece)
+                if self._sha256 is not None:
+                    self._sha256.update(piece)
+
+    async def digest(self, algorithm: str = "sha256") -> str:
+        """Return the digest of all data received."""
+        if algorithm == "sha256" and self._sha256 is not None:
+            return f"sha256:{self._sha256.hexdigest()}"
+        return f"{algorithm}:{await asyncio.to_thread(_hash_file, self.data_path, algorithm)}"
+
+
+class UploadStore:
+    def __init__(self, root: Path) -> None:
+        self._uploads_dir = root / "registry" / "uploads"
+        self._active: dict[str, BlobUpload] = {}
+
+    def create(self, repository: str) -> BlobUpload:
+        folder = self._uploads_dir / str(uuid.uuid4())
+        with translate_disk_full("the upload"):
+            folder.mkdir(parents=True, mode=0o700)
+            (folder / "data").touch()
+            (folder / "repository").write_text(repository)
+        upload = self._active[folder.name] = BlobUpload(folder, repository, hashlib.sha256())
+        return upload
+
+    def find(self, repository: str, id: str) -> BlobUpload:
+        """Return an upload by id. Raises RegistryError if the repository has no such upload."""
+        upload = self._active.get(id) or self._load_from_disk(id)
+        if upload is None or upload.repository != repository:
+            raise unknown_upload_error(id)
+        return upload
+
+    def _load_from_disk(self, id: str) -> BlobUpload | None:
+        """Load an upload that was started before the daemon restarted."""
+        try:
+            folder = self._uploads_dir / str(uuid.UUID(id))
+            upload = self._active[id] = BlobUpload(folder, (folder / "repository").read_text())
+        except (ValueError, OSError):
+            return None
+        return upload
+
+    async def delete(self, upload: BlobUpload) -> None:
+        """Delete an upload and its remaining files. Idempotent."""
+        self._active.pop(upload.id, None)
+        upload.closed = True
+        await asyncio.to_thread(shutil.rmtree, upload.directory, ignore_errors=True)
+
+    async def expire_periodically(self) -> None:
+        """Periodically delete abandoned uploads, until canceled."""
+        while True:
+            await asyncio.to_thread(self._sweep)
+            await asyncio.sleep(_UPLOAD_TTL / 24)
+
+    def _sweep(self) -> None:
+        for folder in self._uploads_dir.iterdir() if self._uploads_dir.exists() else ():
+            data = folder / "data"
+            touched = data.stat().st_mtime if data.exists() else folder.stat().st_mtime
+            if time.time() - touched > _UPLOAD_TTL:
+                self._active.pop(folder.name, None)
+                shutil.rmtree(folder, ignore_errors=True)
+
+
+def unknown_upload_error(id: str) -> RegistryError:
+    return RegistryError(
+        "BLOB_UPLOAD_UNKNOWN", f"there is no upload {id} in this repository: it has ended, or never began"
+    )
+
+
+def _hash_file(path: Path, algorithm: str) -> str:
+    found = hashlib.new(algorithm)
+    with path.open("rb") as file:
+        while piece := file.read(_CHUNK_SIZE):
+            found.update(piece)
+    return found.hexdigest()

@@ -1,0 +1,100 @@
+"""Implements `docker save`. The output is both a Docker archive (manifest.json) and an OCI layout (index.json)."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+import msgspec
+
+from common.text.image_reference import Reference
+from worker.images.catalog import StoredImage
+from worker.images.components import ImageComponents
+from worker.images.config import INDEX_TYPE, MANIFEST_TYPE
+from worker.images.tar.tarformat import DIRECTORY, TarEntry, encode_header, end_of_archive, padding
+
+_CHUNK_SIZE = 1 << 20
+
+
+@dataclass
+class SaveSelection:
+    """Lists the images to save and the references to record for each."""
+
+    images: dict[str, StoredImage] = field(default_factory=dict)
+    names: dict[str, list[Reference]] = field(default_factory=dict)
+
+    def add(self, stored: StoredImage, references: Sequence[Reference]) -> None:
+        self.images[stored.id] = stored
+        known = self.names.setdefault(stored.id, [])
+        known.extend(reference for reference in references if reference not in known)
+
+
+async def save_images(parts: ImageComponents, selection: SaveSelection) -> AsyncGenerator[bytes, None]:
+    """Stream the archive. All blobs stay pinned until it is complete, so a concurrent removal cannot corrupt it."""
+    with parts.pins.pin_scope() as hold:
+        times: dict[str, float] = {}  # blob mtime: creation time of the first image that uses it
+        for stored in selection.images.values():
+            created = stored.config.created
+            for digest in _blob_digests(stored):
+                times.setdefault(digest, created.timestamp() if created else 0)
+        hold.add(*times)
+        for folder in ("blobs/", "blobs/sha256/"):
+            yield encode_header(TarEntry(folder, DIRECTORY, 0o755))
+        for digest, time in times.items():
+            async for chunk in _stream_blob(parts, digest, time):
+                yield chunk
+        for name, content in _index_files(parts, selection).items():
+            data = msgspec.json.encode(content)
+            yield encode_header(TarEntry(name, size=len(data))) + data + padding(len(data))
+        yield end_of_archive()
+
+
+def _blob_digests(stored: StoredImage) -> list[str]:
+    return [stored.id, *(layer.digest for layer in stored.manifest.layers), stored.record.manifest]
+
+
+async def _stream_blob(parts: ImageComponents, digest: str, time: float) -> AsyncIterator[bytes]:
+    with parts.blobs.path(digest).open("rb") as file:
+        size = os.fstat(file.fileno()).st_size
+        yield encode_header(TarEntry(_blob_name(digest), size=size, mtime=time))
+        while data := await asyncio.to_thread(file.read, _CHUNK_SIZE):
+            yield data
+        yield padding(size)
+
+
+def _index_files(parts: ImageComponents, selection: SaveSelection) -> dict[str, Any]:
+    manifest = [
+        {
+            "Config": _blob_name(stored.id),
+            "RepoTags": [reference.familiar for reference in selection.names[stored.id]] or None,
+            "Layers": [_blob_name(layer.digest) for layer in stored.manifest.layers],
+        }
+        for stored in selection.images.values()
+    ]
+    index = {
+        "schemaVersion": 2,
+        "mediaType": INDEX_TYPE,
+        "manifests": [
+            entry for stored in selection.images.values() for entry in _index_entries(parts, stored, selection)
+        ],
+    }
+    return {"oci-layout": {"imageLayoutVersion": "1.0.0"}, "index.json": index, "manifest.json": manifest}
+
+
+def _index_entries(parts: ImageComponents, stored: StoredImage, selection: SaveSelection) -> list[dict[str, Any]]:
+    """Return one index entry per reference, as the OCI layout requires."""
+    size = parts.blobs.path(stored.record.manifest).stat().st_size
+    entry = {"mediaType": stored.manifest.media_type or MANIFEST_TYPE, "digest": stored.record.manifest, "size": size}
+    names = selection.names[stored.id]
+    return [{**entry, "annotations": _annotations(name)} for name in names] or [entry]
+
+
+def _annotations(name: Reference) -> dict[str, str]:
+    return {"io.containerd.image.name": str(name), "org.opencontainers.image.ref.name": name.tag}
+
+
+def _blob_name(digest: str) -> str:
+    return "blobs/" + digest.replace(":", "/", 1)

@@ -1,0 +1,146 @@
+"""Checks that this host still has the node's advertised address. The address may have changed, or the node may have been cloned.
+
+This module only diagnoses; worker/membership/membership.py acts on the result.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from ipaddress import ip_address
+
+import msgspec
+from msgspec.structs import replace
+
+from common.errors import InvalidArgument, Unavailable
+from common.identity import Identity
+from common.identity.tls import SERVER_NAME, peer_from_certificate
+from common.net.local_addresses import is_container_interface
+from worker.membership.addresses import (
+    ADDRESS_AUTOMATIC,
+    ADDRESS_EXTERNAL,
+    Interfaces,
+    all_addresses,
+    join_host_port,
+    sole_host_address,
+    source_address_for,
+    split_host_port,
+)
+from worker.network.kernel import rtnl
+from worker.network.kernel.netlink import NetlinkSocket
+
+PROBE_TIMEOUT = 2.0  # seconds
+
+
+class AddressCheckResult(msgspec.Struct, frozen=True):
+    """Holds the corrected `identity` and a user-facing error (`trouble`). `double` means that another host is running this manager."""
+
+    identity: Identity
+    trouble: str = ""
+    double: bool = False
+
+
+async def check_advertised_address(
+    identity: Identity,
+    interfaces: Interfaces,
+    holder: Callable[[str], Awaitable[str]],
+    source: Callable[[Sequence[str]], Awaitable[str]],
+) -> AddressCheckResult:
+    """Check the advertised address, and choose a new one if that is safe.
+
+    `holder` returns the node ID of the manager at a host:port, and `source` the local address that reaches the managers. Both
+    return "" if there is none.
+    """
+    host, port = split_host_port(identity.advertise)
+    if not _is_missing(host, interfaces):
+        return AddressCheckResult(identity)
+    manages = identity.role == "manager"
+    if manages and await holder(identity.advertise) == identity.node_id:
+        return AddressCheckResult(identity, _clone_message(identity), double=True)
+    if identity.address_kind == ADDRESS_EXTERNAL:
+        return AddressCheckResult(identity)
+    if not manages:
+        own = await source(identity.managers)
+        return AddressCheckResult(_with_advertise_address(identity, join_host_port(own, port)) if own else identity)
+    if identity.address_kind != ADDRESS_AUTOMATIC:
+        return AddressCheckResult(
+            identity, _lost_address_message(host, "it was set by --advertise-addr, so no other one is chosen")
+        )
+    try:
+        return AddressCheckResult(
+            _with_advertise_address(
+                identity, join_host_port(sole_host_address(_same_ip_version(host, interfaces)), port)
+            )
+        )
+    except InvalidArgument as error:
+        return AddressCheckResult(identity, _lost_address_message(host, error.message))
+
+
+async def probe_manager_id(address: str, context: ssl.SSLContext) -> str:
+    """Return the node ID in the verified certificate of the manager at host:port, or "" if none responds."""
+    host, port = split_host_port(address)
+    with suppress(OSError, TimeoutError):
+        async with asyncio.timeout(PROBE_TIMEOUT):
+            _, writer = await asyncio.open_connection(host, port, ssl=context, server_hostname=SERVER_NAME)
+        found = peer_from_certificate(writer.get_extra_info("ssl_object").getpeercert())
+        writer.transport.abort()
+        return found.node_id if found else ""
+    return ""
+
+
+async def find_source_address(managers: Sequence[str]) -> str:
+    """Return this host's source address for the first manager to which it has a route, or ""."""
+    for address in managers:
+        with suppress(Unavailable):
+            return await asyncio.to_thread(source_address_for, *split_host_port(address))
+    return ""
+
+
+def _same_ip_version(host: str, interfaces: Interfaces) -> Interfaces:
+    """Keep only the addresses of the same IP version as `host`. An IPv4 address may be missing briefly, and few nodes may reach IPv6."""
+    return {name: [a for a in listed if (":" in str(a)) == (":" in host)] for name, listed in interfaces.items()}
+
+
+def _is_missing(host: str, interfaces: Interfaces) -> bool:
+    """Return whether `host` is an IP address that this host lacks. Host names and loopback addresses never count as missing."""
+    try:
+        address = ip_address(host)
+    except ValueError:
+        return False
+    return not address.is_loopback and address not in all_addresses(interfaces)
+
+
+def _with_advertise_address(identity: Identity, advertise: str) -> Identity:
+    managers = [advertise if address == identity.advertise else address for address in identity.managers]
+    return replace(identity, advertise=advertise, managers=managers)
+
+
+def _clone_message(identity: Identity) -> str:
+    return (
+        f"another machine is node {identity.node_id} too, and its manager runs at {identity.advertise}: this one is a copy. "
+        '"docker swarm leave --force" on one of them, then let it join again'
+    )
+
+
+def _lost_address_message(host: str, why: str) -> str:
+    return (
+        f"the address {host}, at which the other nodes look for this manager, is not on this machine any more: {why}. Give it "
+        "back, or let the node leave and join again with another --advertise-addr"
+    )
+
+
+def list_host_addresses(bridge: str) -> dict[str, list[rtnl.Address]]:
+    """Return the global addresses of each interface, IPv4 first. This blocks briefly.
+
+    Container interfaces are excluded, as is the default bridge, whose name is `bridge`.
+    """
+    found: dict[str, list[rtnl.Address]] = {}
+    with NetlinkSocket() as sock:
+        names = rtnl.link_names(sock)
+        for index, address in rtnl.list_addresses(sock):
+            name = names.get(index, "")
+            if name and name != bridge and not is_container_interface(name) and not address.is_loopback:
+                found.setdefault(name, []).append(address)
+    return {name: sorted(listed, key=lambda address: address.version) for name, listed in found.items()}

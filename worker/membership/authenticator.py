@@ -1,0 +1,249 @@
+"""Authenticates cluster users from a cache that the local manager updates on every change, so requests need no round trip.
+
+If the local manager is down or has lost contact with the others, revocations could be missed, so all users are refused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from typing import NamedTuple
+
+import aiohttp
+import msgspec
+
+from common.auth import tickets
+from common.errors import ShoalError, Unauthorized, Unavailable
+from common.protocol import users_api
+from common.protocol.users_api import CredentialDigest, UserRecord
+from worker.membership.manager_api import ManagerApi
+from worker.membership.membership import Membership
+
+RECONNECT_DELAY = 0.1  # seconds
+FRESHNESS_POLL_INTERVAL = 2.0  # seconds between checks that the manager is in contact with the others
+CACHE_STALE_TIMEOUT = 10.0  # seconds without that confirmation before the cache expires
+CACHE_WAIT_TIMEOUT = 5.0  # seconds that a request waits for a starting manager
+
+_decode = msgspec.json.Decoder(users_api.UsersUpdate).decode
+
+
+class AuthenticatedUser(NamedTuple):
+    """Identifies an authenticated user, and the digest of the token or certificate that they presented."""
+
+    user: UserRecord
+    digest: bytes
+
+
+class UserAuthenticator:
+    """Authenticates users against an in-memory cache, which `run` keeps up to date."""
+
+    def __init__(self, manager: ManagerApi, membership: Membership) -> None:
+        self._manager = manager
+        self._membership = membership
+        self._users: dict[str, UserRecord] = {}  # by ID
+        self._credentials: dict[bytes, tuple[UserRecord, CredentialDigest]] = {}  # by token or certificate digest
+        self._last_report_times: dict[bytes, float] = {}  # event loop time of each credential's last usage report
+        self._unreported_uses: dict[str, set[bytes]] = {}  # credential digests by user ID
+        self._cache_current = asyncio.Event()
+        self._cache_updated = asyncio.Event()  # set and replaced on each update
+        self._last_confirmed_time = 0.0  # event loop time at which the cache was last known to be current
+        self._connections: dict[int, tuple[AuthenticatedUser, asyncio.WriteTransport]] = {}
+
+    async def authenticate_token(self, token: str) -> AuthenticatedUser:
+        """Authenticate a token. Raises Unauthorized or Unavailable."""
+        return await self._authenticate(users_api.credential_digest(token.encode()), "token")
+
+    async def authenticate_certificate(self, der: bytes) -> AuthenticatedUser:
+        """Authenticate a client certificate that TLS has verified. Raises Unauthorized or Unavailable."""
+        return await self._authenticate(users_api.credential_digest(der), "certificate")
+
+    async def redeem_ticket(self, key: str) -> AuthenticatedUser:
+        """Redeem a single-use ticket. Raises Unauthorized or Unavailable."""
+        if not (digest := await self._call_ticket_api("DELETE", key)):
+            raise Unauthorized("this ticket was used, or is too old: ask for another one")
+        return await self._authenticate(digest, "ticket's token")
+
+    async def issue_ticket(self, token: str, address: str) -> str:
+        """Issue a ticket for one request to `address` by the token's user. Raises Unauthorized or Unavailable."""
+        shown = await self.authenticate_token(token)
+        ticket, key = tickets.new_ticket(address)
+        await self._call_ticket_api("PUT", key, shown.digest)
+        return ticket
+
+    async def _call_ticket_api(self, method: str, key: str, digest: bytes = b"") -> bytes:
+        self._manager.require_local_manager()
+        return await self._manager.call(method, tickets.TICKETS_PATH.format(key=key), digest, wait=False)
+
+    async def _authenticate(self, digest: bytes, what: str) -> AuthenticatedUser:
+        if refusal := self._membership.no_manager_reason():
+            raise Unavailable(f"only managers know the cluster's users. {refusal}")
+        try:
+            async with asyncio.timeout(CACHE_WAIT_TIMEOUT):
+                await self._cache_current.wait()
+        except TimeoutError:
+            raise Unavailable(
+                "this node's manager is away, or out of touch with the others: until it is back, nobody can tell here who "
+                "the cluster's users are. Use another manager's node, or try again"
+            ) from None
+        user, shown = self._credentials.get(digest) or (None, None)
+        if user is None or shown is None or shown.until <= time.time():
+            raise Unauthorized(
+                f"this {what} is no user's of the cluster, or has ended: an admin renews it by `shoal user renew`"
+            )
+        self._record_use(user, shown)
+        return AuthenticatedUser(user, digest)
+
+    async def issue_dashboard_token(self, token: str) -> str:
+        """Exchange a token for a dashboard token, which expires a few hours after its last use. Raises Unauthorized or Unavailable."""
+        user, digest = await self.authenticate_token(token)
+        answer = await self._manager.call(
+            "POST", users_api.DASHBOARD_TOKEN_PATH, users_api.DashboardTokenRequest(user.id, digest), wait=False
+        )
+        made = msgspec.json.decode(answer, type=users_api.DashboardToken).token
+        await self._wait_for_token(made)
+        return made or token
+
+    async def get_oidc_provider(self) -> bytes:
+        """Return the OIDC provider (users.Provider) as JSON. Raises Unavailable."""
+        self._manager.require_local_manager()
+        return await self._manager.call("GET", users_api.PROVIDER_PATH)
+
+    async def sign_in(self, asked: users_api.SignInRequest) -> users_api.SignInResponse:
+        """Sign in with the OIDC provider's response. Raises Unauthorized, Forbidden or Unavailable."""
+        self._manager.require_local_manager()
+        answer = await self._manager.call("POST", users_api.PROVIDER_PATH, asked, wait=False)
+        made = msgspec.json.decode(answer, type=users_api.SignInResponse)
+        await self._wait_for_token(made.token)
+        return made
+
+    async def _wait_for_token(self, token: str) -> None:
+        """Wait until a new token is in the cache, so that it can be used immediately."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CACHE_WAIT_TIMEOUT):
+                while token and users_api.credential_digest(token.encode()) not in self._credentials:
+                    await self._cache_updated.wait()
+
+    async def revoke_dashboard_token(self, token: str) -> None:
+        """Revoke a dashboard token. Other tokens are unaffected. Raises Unauthorized or Unavailable."""
+        user, digest = await self.authenticate_token(token)
+        await self._manager.call(
+            "DELETE", users_api.DASHBOARD_TOKEN_PATH, users_api.DashboardTokenRequest(user.id, digest), wait=False
+        )
+
+    def _record_use(self, user: UserRecord, shown: CredentialDigest) -> None:
+        """Queue a usage report for the credential, unless one was sent recently."""
+        now = asyncio.get_running_loop().time()
+        if (
+            time.time() - shown.noted > users_api.USE_REPORT_INTERVAL
+            and now - self._last_report_times.get(shown.digest, -users_api.USE_REPORT_INTERVAL)
+            >= users_api.USE_REPORT_INTERVAL
+        ):
+            self._unreported_uses.setdefault(user.id, set()).add(shown.digest)
+
+    async def _report_uses(self) -> None:
+        """Report recently used credentials to the manager. An open connection counts as use."""
+        for passed, _ in self._connections.values():
+            if known := self._credentials.get(passed.digest):
+                self._record_use(*known)
+        if not self._unreported_uses:
+            return
+        used, self._unreported_uses = self._unreported_uses, {}
+        now = asyncio.get_running_loop().time()
+        self._last_report_times = {
+            digest: at for digest, at in self._last_report_times.items() if now - at < users_api.USE_REPORT_INTERVAL
+        }
+        self._last_report_times |= {digest: now for digests in used.values() for digest in digests}
+        told = users_api.CredentialUseReport({id: [*digests] for id, digests in used.items()})
+        with suppress(ShoalError):
+            await self._manager.call("POST", users_api.CREDENTIAL_USE_PATH, told, wait=False)
+
+    @contextmanager
+    def track_connection(self, shown: AuthenticatedUser, transport: asyncio.WriteTransport | None) -> Iterator[None]:
+        """Track an open connection, so that it is aborted as soon as the user's credential or permissions change."""
+        if transport is None:
+            yield
+            return
+        key = id(place := (shown, transport))
+        self._connections[key] = place
+        try:
+            yield
+        finally:
+            del self._connections[key]
+
+    async def run(self) -> None:
+        """Follow the manager's stream of user updates."""
+        clock = asyncio.get_running_loop().time
+        while True:
+            manages = self._membership.runs_manager
+            if manages:
+                with suppress(aiohttp.ClientError, OSError, ShoalError, TimeoutError, msgspec.DecodeError):
+                    async with asyncio.timeout(CACHE_STALE_TIMEOUT) as limit, self._monitor_freshness(limit):
+                        async for line in self._manager.stream_lines(users_api.USERS_PATH):
+                            self._apply_update(_decode(line))
+            self._cache_current.clear()
+            if clock() - self._last_confirmed_time >= CACHE_STALE_TIMEOUT:
+                self._abort_connections_unless(lambda shown: False)
+            await asyncio.sleep(RECONNECT_DELAY if manages else FRESHNESS_POLL_INTERVAL)
+
+    @asynccontextmanager
+    async def _monitor_freshness(self, limit: asyncio.Timeout) -> AsyncIterator[None]:
+        """Extend `limit` while the manager is in contact with the others, and report usage. Contact is checked only if users exist."""
+
+        async def poll_freshness() -> None:
+            while True:
+                await asyncio.sleep(FRESHNESS_POLL_INTERVAL)
+                with suppress(ShoalError):
+                    if self._users:
+                        await self._manager.call("GET", users_api.USERS_SYNC_PATH)
+                    if self._cache_current.is_set() and not limit.expired():
+                        self._last_confirmed_time = asyncio.get_running_loop().time()
+                        limit.reschedule(self._last_confirmed_time + CACHE_STALE_TIMEOUT)
+                self._abort_connections_unless(self._is_still_valid)
+
+        async def report_periodically() -> None:
+            while True:
+                await asyncio.sleep(FRESHNESS_POLL_INTERVAL)
+                await self._report_uses()
+
+        tasks = [asyncio.create_task(work()) for work in (poll_freshness, report_periodically)]
+        try:
+            yield
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+
+    def _apply_update(self, told: users_api.UsersUpdate) -> None:
+        for id in [*self._users] if told.all else (*told.gone, *(user.id for user in told.users)):
+            if known := self._users.pop(id, None):
+                for shown in known.shown:
+                    self._credentials.pop(shown.digest, None)
+        for user in told.users:
+            self._users[user.id] = user
+            self._credentials |= {shown.digest: (user, shown) for shown in user.shown}
+        self._abort_connections_unless(self._is_still_valid)
+        self._cache_updated.set()
+        self._cache_updated = asyncio.Event()
+        if told.all:
+            self._last_confirmed_time = asyncio.get_running_loop().time()
+            self._cache_current.set()
+
+    def _is_still_valid(self, passed: AuthenticatedUser) -> bool:
+        user, shown = self._credentials.get(passed.digest) or (None, None)
+        return (
+            user is not None
+            and shown is not None
+            and _permissions(user) == _permissions(passed.user)
+            and shown.until > time.time()
+        )
+
+    def _abort_connections_unless(self, may_stay: Callable[[AuthenticatedUser], bool]) -> None:
+        for shown, transport in self._connections.values():
+            if not may_stay(shown):
+                transport.abort()
+
+
+def _permissions(user: UserRecord) -> tuple[str, tuple[str, ...]]:
+    return user.role, user.stacks

@@ -1,0 +1,28 @@
+"""Collects the certificates that this node depends on, so that their expiry can be monitored."""
+
+from __future__ import annotations
+
+from common.errors import InvalidArgument
+from common.fs.textfiles import read_text
+from common.identity import Identity
+from common.identity.certificate import Certificate, parse_pem_bundle
+
+
+def collect_node_certificates(identity: Identity, server: Certificate | None) -> dict[str, Certificate]:
+    """Return the `node` certificate, the `ca` root that expires first, and the `server` certificate from --tls-cert, if present."""
+    found = {}
+    if identity.certificate:
+        found["node"] = Certificate.from_pem(identity.certificate)
+    if identity.roots:
+        found["ca"] = min(map(Certificate.from_der, parse_pem_bundle(identity.roots)), key=lambda one: one.not_after)
+    if server is not None:
+        found["server"] = server
+    return found
+
+
+def load_server_certificate(path: str) -> Certificate | None:
+    """Read a server's certificate. Call this once at startup, as the server does. Errors yield None, because the server reports them."""
+    try:
+        return Certificate.from_pem(read_text(path)) if path else None
+    except (InvalidArgument, OSError, ValueError):
+        return None

@@ -1,0 +1,104 @@
+"""Checks that the resolver's records match the daemon's and that each sandbox can query the resolver."""
+
+from __future__ import annotations
+
+import os
+import socket
+import struct
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+from ipaddress import ip_interface
+
+from worker.network.checks import Check, Resource
+from worker.network.model.catalog import NetworkCatalog
+from worker.network.model.live import LiveNetwork
+from worker.network.model.records import Endpoint, NetworkRecords, SandboxRecord
+from worker.network.names.files import EMBEDDED_DNS_ADDRESS
+from worker.network.names.sandbox_dns import SandboxDns
+from worker.network.resolver import wire
+from worker.network.sandbox.sandboxes import Sandboxes
+
+Facts = dict[Resource, str]
+QUERY_ATTEMPTS, QUERY_TIMEOUT = 4, 1.0  # timeout in seconds; a busy host responds slowly
+_IN_SYNC, _OUT_OF_SYNC = "as they were told", "other than they were told"
+
+
+class DnsChecks:
+    def __init__(
+        self, catalog: NetworkCatalog, records: NetworkRecords, sandboxes: Sandboxes, resolving: SandboxDns
+    ) -> None:
+        self._catalog = catalog
+        self._records = records
+        self._sandboxes = sandboxes
+        self._dns = resolving
+
+    def checks(self) -> Iterator[Check]:
+        if any(self._dns.resolver.is_serving(record.id) for record in self._sandboxes.all()):
+            yield Check(
+                name="names in the resolver",
+                wanted=self._desired_sync_state,
+                ask=self._read_sync_state,
+                repair=self._dns.resolver.resend_records,
+            )
+        for record in self._sandboxes.all():
+            for network, endpoint in self._dns_endpoints(record):
+                yield Check(
+                    name=f"names in container {record.spec.name}",
+                    networks=frozenset({network.id}),
+                    namespace=self._records.namespace_path(record.id),
+                    wanted=partial(self._desired_own_record, record, network, endpoint),
+                    read=partial(_query_own_name, _own_record_resource(record, network, endpoint), endpoint, network),
+                    repair=partial(self._dns.resolver.reopen_sockets, record.id),
+                )
+
+    def _dns_endpoints(self, record: SandboxRecord) -> Iterator[tuple[LiveNetwork, Endpoint]]:
+        for endpoint in record.endpoints:
+            network = self._catalog.get(endpoint.network_id)
+            if network is not None and network.embedded_dns and endpoint.dns_names:
+                yield network, endpoint
+
+    def _desired_sync_state(self) -> Facts:
+        return {self._records_resource(network): _IN_SYNC for network in self._dns.checksums()}
+
+    async def _read_sync_state(self) -> Facts | None:
+        found, wanted = await self._dns.resolver.fetch_checksums(), self._dns.checksums()
+        if found is None:
+            return None
+        return {
+            self._records_resource(n): _IN_SYNC if wanted.get(n) == sum else _OUT_OF_SYNC for n, sum in found.items()
+        }
+
+    def _records_resource(self, network_id: str) -> Resource:
+        network = self._catalog.get(network_id)
+        return Resource(network.name if network else "", f"the names of network {network_id} in the resolver")
+
+    def _desired_own_record(self, record: SandboxRecord, network: LiveNetwork, endpoint: Endpoint) -> Facts | None:
+        """Expect the container's name to resolve to its own address. A shared name may also return other addresses."""
+        if self._sandboxes.desired_interfaces(record.id) is None or not self._dns.resolver.is_serving(record.id):
+            return None
+        return {_own_record_resource(record, network, endpoint): _own_address(endpoint)}
+
+
+def _own_record_resource(record: SandboxRecord, network: LiveNetwork, endpoint: Endpoint) -> Resource:
+    return Resource(network.name, f"the address of {endpoint.dns_names[0]} as container {record.spec.name} is told it")
+
+
+def _own_address(endpoint: Endpoint) -> str:
+    return str(ip_interface(endpoint.ipv4 or endpoint.ipv6).ip)
+
+
+def _query_own_name(thing: Resource, endpoint: Endpoint, network: LiveNetwork) -> Facts:
+    """Query the resolver for the container's own name, from the calling thread's namespace."""
+    kind = wire.A if endpoint.ipv4 else wire.AAAA
+    name = wire.encode_name(f"{endpoint.dns_names[0]}.{network.name}")
+    query = os.urandom(2) + struct.pack(">5H", 0x0100, 1, 0, 0, 0) + name + struct.pack(">HH", kind, 1)
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        sock.settimeout(QUERY_TIMEOUT)
+        for _ in range(QUERY_ATTEMPTS):
+            with suppress(OSError):
+                sock.sendto(query, (EMBEDDED_DNS_ADDRESS, 53))
+                answer = sock.recv(65535)
+                own = wire.address_record(_own_address(endpoint))[1]
+                return {thing: _own_address(endpoint) if own in answer else f"another one (rcode {wire.rcode(answer)})"}
+    return {}

@@ -1,0 +1,130 @@
+"""Detects other firewalls that block container traffic. In nftables, one table cannot accept a packet that another table drops.
+
+The check finds `forward` chains that drop by default and do not accept a network's bridge in both directions. Shoal does not own
+those chains, so it only reports them, along with the command that adds the missing rules.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from fnmatch import fnmatchcase
+from functools import lru_cache, partial
+
+import msgspec
+
+from common.protocol.doctor import FORWARDING_BLOCKED
+from worker.network.checks import Check, Facts, Resource
+from worker.network.doctor.tables import ruleset_generation
+from worker.network.kernel import nft
+from worker.network.model.catalog import NetworkCatalog
+from worker.network.model.live import BridgeRules
+
+_TABLE = re.compile(r"table (\S+) (\S+) {")
+_CHAIN = re.compile(r"chain (\S+) {")
+_FORWARD = re.compile(r"type filter hook forward .*; policy (\w+);")
+_DROP_VERDICTS = ("drop", "reject")
+_ACCEPT_RULE = re.compile(r"\b(accept|\S*trusted)$")  # firewalld's trusted zone accepts everything
+
+
+class BlockingChain(msgspec.Struct, frozen=True):
+    """Describes a forward chain that drops every packet that its table's `rules` do not accept."""
+
+    family: str
+    table: str
+    chain: str
+    rules: tuple[str, ...]
+
+    def blocks_network(self, network: BridgeRules) -> bool:
+        versions = {"ip": {4}, "ip6": {6}}.get(self.family, {4, 6})
+        concerned = any(subnet.version in versions for subnet in network.subnets)
+        return concerned and not all(self._accepts_interface(way, network.interface) for way in ("iifname", "oifname"))
+
+    def _accepts_interface(self, way: str, interface: str) -> bool:
+        patterns = (re.search(rf'{way} "([^"]+)"', rule) for rule in self.rules if _ACCEPT_RULE.search(rule))
+        return any(found and fnmatchcase(interface, found[1]) for found in patterns)
+
+    def fix_command(self, interface: str) -> str:
+        """Return the command that allows the bridge's traffic, for the tool that manages the chain."""
+        if self.table == "firewalld":
+            return f"firewall-cmd --permanent --zone=trusted --add-interface={interface} && firewall-cmd --reload"
+        ways = ("-i", "-o")
+        if self.table == "filter" and self.chain == "FORWARD":
+            chain = "DOCKER-USER" if any("jump DOCKER-USER" in rule for rule in self.rules) else self.chain
+            program = "ip6tables" if self.family == "ip6" else "iptables"
+            return " && ".join(f"{program} -I {chain} {way} {interface} -j ACCEPT" for way in ways)
+        rule = f"nft insert rule {self.family} {self.table} {self.chain}"
+        return " && ".join(f"{rule} {way}ifname {interface} accept" for way in ("i", "o"))
+
+
+def parse_blocking_chains(listing: str) -> Iterator[BlockingChain]:
+    """Yield the blocking chains in the nft listing of one table."""
+    family, table, chain, last = "", "", "", ""
+    ending: dict[str, str] = {}  # default verdict of each base chain
+    rules = []
+    for line in map(str.strip, listing.splitlines()):
+        if opened := _TABLE.fullmatch(line):
+            family, table = opened[1], opened[2]
+        elif opened := _CHAIN.fullmatch(line):
+            chain = last = opened[1]
+        elif hook := _FORWARD.fullmatch(line):
+            ending[chain] = hook[1]
+        elif line == "}":
+            last = ""
+        elif last:
+            rules.append(line)
+            if chain in ending and line.split()[0] in _DROP_VERDICTS:
+                ending[chain] = "drop"
+    yield from (BlockingChain(family, table, name, tuple(rules)) for name, end in ending.items() if end == "drop")
+
+
+class ForeignFirewallChecks:
+    def __init__(self, catalog: NetworkCatalog) -> None:
+        self._catalog = catalog
+
+    def checks(self) -> Iterator[Check]:
+        for network in self._catalog:
+            if network.mode == "bridge" and network.index and not network.rules.internal:
+                yield Check(
+                    name=f"other firewalls around {network.options.interface}",
+                    networks=frozenset({network.id}),
+                    wanted=dict,
+                    read=partial(_read_blocking_facts, network.name, network.rules),
+                    repair=_skip_repair,
+                    automatic=False,
+                )
+
+
+def _read_blocking_facts(name: str, network: BridgeRules) -> Facts:
+    what = FORWARDING_BLOCKED + " in chain {0.chain} of table {0.family} {0.table}"
+    why = "another program's, and `{}` lets containers through"
+    return {
+        Resource(name, what.format(obstacle)): why.format(obstacle.fix_command(network.interface))
+        for obstacle in _load_blocking_chains(os.stat("/proc/thread-self/ns/net").st_ino, ruleset_generation())
+        if obstacle.blocks_network(network)
+    }
+
+
+@lru_cache(maxsize=1)
+def _load_blocking_chains(namespace: int, generation: int) -> tuple[BlockingChain, ...]:
+    """Return the blocking chains in the calling thread's namespace. The arguments only serve as the cache key."""
+    tables = _forwarding_tables(nft.apply_script("list chains\n"))
+    return tuple(
+        obstacle for table in tables for obstacle in parse_blocking_chains(nft.apply_script(f"list table {table}\n"))
+    )
+
+
+def _forwarding_tables(chains: str) -> list[str]:
+    """Return the tables that have a forward hook, given the output of `list chains`."""
+    table, wanted = "", []
+    for line in map(str.strip, chains.splitlines()):
+        if opened := _TABLE.fullmatch(line):
+            table = f"{opened[1]} {opened[2]}"
+        elif _FORWARD.fullmatch(line):
+            wanted.append(table)
+    return wanted
+
+
+async def _skip_repair() -> None:
+    """Leave the repair to the administrator."""

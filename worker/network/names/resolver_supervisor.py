@@ -1,0 +1,326 @@
+"""Supervises the resolver process: adopts the one from a previous daemon or starts a new one, and keeps it up to date.
+
+Updates made while no resolver is running are not lost, because a new resolver receives the full state. If the resolver dies, it
+is restarted and its sockets are handed over or reopened.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import subprocess
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import structlog
+
+from common.aio.timeouts import wait_event
+from worker.host.detached import start_detached
+from worker.network.names.dns_connection import RESOLVER_TIMEOUT, ResolverConnection
+from worker.network.names.dns_names import NameTable
+from worker.network.names.dns_sockets import DnsSockets
+from worker.network.resolver.frames import PROTOCOL_VERSION, Message
+
+IDLE_TIMEOUT = 10.0  # seconds to keep the resolver after the last sandbox closes
+ADOPTED_RECORDS_TIMEOUT = 10.0  # seconds to keep a previous daemon's records if no manager responds
+RESTART_DELAY = 0.2
+
+log = structlog.get_logger()
+
+
+class SandboxDnsConfig(msgspec.Struct, frozen=True):
+    """Configures DNS for one sandbox.
+
+    `zones` are (network ID, name, subnets). `upstreams` are (address, whether to query from the host's namespace). `links` are
+    (network ID, alias, name) and define aliases that only this sandbox sees.
+    """
+
+    zones: Sequence[tuple[str, str, Sequence[tuple[str, int]]]]
+    upstreams: Sequence[tuple[str, bool]]
+    links: Sequence[tuple[str, str, str]] = ()
+
+
+class ResolverCallbacks(msgspec.Struct, frozen=True):
+    """Holds the supervisor's callbacks.
+
+    `use` makes service VIPs reachable from a sandbox. `reopen` opens new DNS sockets in a sandbox, or returns None if it no
+    longer exists.
+    """
+
+    use: Callable[[str, Sequence[str]], Awaitable[None]]
+    reopen: Callable[[str], Awaitable[DnsSockets | None]]
+
+
+class ResolverSupervisor:
+    """Runs and updates the resolver. Call `adopt` first, then start `run` as a task.
+
+    `folder` holds the control socket, and `pins` holds the sandboxes' namespaces.
+    """
+
+    def __init__(self, folder: Path, pins: Path, names: NameTable, callbacks: ResolverCallbacks) -> None:
+        self._socket_path = folder / "resolver.sock"
+        self._log_path = folder / "resolver.log"
+        self._namespaces_dir = pins
+        self._names = names
+        self._callbacks = callbacks
+        self._configs: dict[str, SandboxDnsConfig] = {}
+        # opened by this daemon; queries queue in them while the resolver restarts
+        self._sockets: dict[str, DnsSockets] = {}
+        self._connection: ResolverConnection | None = None
+        self._adopted: dict[str, list[str]] = {}  # VIPs in use in each sandbox of an adopted resolver
+        self._using_adopted_records = False  # the previous daemon's records are still in use
+        self._changed = asyncio.Event()
+
+    # -- sandboxes and records
+
+    async def adopt(self) -> None:
+        """Connect to the resolver of a previous daemon, if one is running."""
+        with suppress(OSError, TimeoutError, ValueError):
+            self._connection = await self._connect()
+            self._adopted = dict(self._connection.hello["clients"])
+            self._using_adopted_records = bool(self._adopted)
+
+    def adopted_vips(self, id: str) -> list[str] | None:
+        """Return the VIPs in use in a sandbox, or None if an adopted resolver does not serve it."""
+        return self._adopted.get(id)
+
+    def add_sandbox(self, id: str, served: SandboxDnsConfig, sockets: DnsSockets | None) -> None:
+        """Start serving a sandbox and take ownership of `sockets`. Pass None for an adopted sandbox."""
+        self._configs[id] = served
+        if sockets is not None:
+            self._sockets[id] = sockets
+        self._send_sandbox(id)
+        self._changed.set()
+
+    def update_sandbox(self, id: str, served: SandboxDnsConfig) -> None:
+        self._configs[id] = served
+        self._send({"do": "change", "id": id, **_encode_config(served)})
+
+    def is_serving(self, id: str) -> bool:
+        return id in self._configs
+
+    def remove_sandbox(self, id: str) -> None:
+        """Stop serving a sandbox. Idempotent."""
+        if self._configs.pop(id, None) is not None or id in self._adopted:
+            self._adopted.pop(id, None)
+            self._send({"do": "stop", "id": id})
+        if (sockets := self._sockets.pop(id, None)) is not None:
+            sockets.close()
+        self._changed.set()
+
+    def prune_adopted(self) -> None:
+        """Stop serving adopted sandboxes that this daemon has not recovered."""
+        for id in [id for id in self._adopted if id not in self._configs]:
+            self.remove_sandbox(id)
+
+    def send_changes(self) -> None:
+        """Send the changed records to the resolver."""
+        if self._connection is not None and not self._using_adopted_records:
+            self._send_records(self._names.pop_changes())
+
+    def replace_adopted_records(self) -> None:
+        """Replace a previous daemon's records with the current ones, which are now complete."""
+        if self._using_adopted_records:
+            self._using_adopted_records = False
+            self._send_all_records()
+
+    async def flush(self) -> None:
+        """Wait until the resolver, if running, has processed all messages. Restart it if it does not respond."""
+        if (line := self._connection) is not None:
+            try:
+                await line.sync()
+            except TimeoutError:
+                log.warning("the resolver does not answer: it is started again")
+                line.stop_resolver()
+
+    async def fetch_checksums(self) -> dict[str, int] | None:
+        """Return the resolver's checksum for each network, or None if it is not running or still has a previous daemon's records."""
+        line = self._connection
+        if line is None or self._using_adopted_records:
+            return None
+        try:
+            return await line.sync(sums=True)
+        except TimeoutError:
+            return {}
+
+    async def reopen_sockets(self, id: str) -> None:
+        """Replace a sandbox's DNS sockets with new ones."""
+        if id in self._configs and self._connection is not None:
+            if (sockets := self._sockets.pop(id, None)) is not None:
+                sockets.close()
+            await self._resend_sandbox(id)
+            await self.flush()
+
+    async def resend_records(self) -> None:
+        """Replace all records in the resolver."""
+        self._send_all_records()
+        await self.flush()
+
+    # -- the resolver process
+
+    async def run(self) -> None:
+        """Keep a resolver running whenever a sandbox needs DNS."""
+        while True:
+            if self._connection is None:
+                await self._wait_until_needed()
+                await self._start_resolver()
+            if (line := self._connection) is not None:
+                await self._handle_connection(line)
+                self._connection = None
+
+    def close(self) -> None:
+        """Disconnect from the resolver, which keeps running."""
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+        for sockets in self._sockets.values():
+            sockets.close()
+
+    async def _wait_until_needed(self) -> None:
+        while not self._configs:
+            self._changed.clear()
+            await self._changed.wait()
+
+    async def _start_resolver(self) -> None:
+        """Start a resolver and send it the full state."""
+        try:
+            listener = self._listen()
+            try:
+                await asyncio.to_thread(
+                    start_detached,
+                    "worker.network.resolver",
+                    str(self._namespaces_dir),
+                    self._log_path,
+                    listener.fileno(),
+                )
+            finally:
+                listener.close()
+            line = await self._connect()
+        except (OSError, TimeoutError, ValueError, subprocess.SubprocessError) as error:
+            log.warning("the resolver cannot be started: containers have no names until then", error=str(error))
+            await asyncio.sleep(RESTART_DELAY)
+            return
+        self._connection, self._adopted, self._using_adopted_records = line, {}, False
+        self._send_all_records()
+        for id in list(self._configs):
+            await self._resend_sandbox(id)
+
+    def _listen(self) -> socket.socket:
+        self._socket_path.unlink(missing_ok=True)
+        listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        listener.bind(str(self._socket_path))
+        os.chmod(self._socket_path, 0o600)
+        listener.listen(4)
+        return listener
+
+    async def _connect(self) -> ResolverConnection:
+        """Connect and read the greeting. Raises OSError or TimeoutError. On a version mismatch, stop the resolver and raise ValueError."""
+        sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        try:
+            sock.connect(str(self._socket_path))
+            line = ResolverConnection(sock)
+            async with asyncio.timeout(RESOLVER_TIMEOUT * 5):
+                await line.wait_for_hello()
+        except BaseException:
+            sock.close()
+            raise
+        if line.hello["version"] != PROTOCOL_VERSION:
+            line.stop_resolver()
+            line.close()
+            raise ValueError("the resolver is of another version")
+        return line
+
+    async def _handle_connection(self, line: ResolverConnection) -> None:
+        """Handle the connection until the resolver exits or is no longer needed."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                tasks = [
+                    group.create_task(line.run_writer(), name="to the resolver"),
+                    group.create_task(self._stop_when_idle(line), name="rest of the resolver"),
+                    group.create_task(self._expire_adopted_records(), name="names of an earlier daemon"),
+                ]
+                async for message in line.messages():
+                    if message["tell"] == "use":
+                        group.create_task(self._activate_vips(line, message["id"], message["vips"]))
+                for task in tasks:
+                    task.cancel()
+        finally:
+            line.close()
+        if self._configs:
+            log.warning("the resolver ended: it is started again", said=self._read_log_tail())
+
+    def _read_log_tail(self) -> str:
+        try:
+            return self._log_path.read_text(errors="replace")[-500:].strip()
+        except OSError:
+            return ""
+
+    async def _stop_when_idle(self, line: ResolverConnection) -> None:
+        """Stop the resolver once it has had no sandboxes for `IDLE_TIMEOUT`."""
+        while True:
+            self._changed.clear()
+            if not self._configs and not self._adopted:
+                if await wait_event(IDLE_TIMEOUT, self._changed):
+                    continue
+                line.stop_resolver()
+                return
+            await self._changed.wait()
+
+    async def _expire_adopted_records(self) -> None:
+        await asyncio.sleep(ADOPTED_RECORDS_TIMEOUT)
+        self.replace_adopted_records()
+
+    async def _activate_vips(self, line: ResolverConnection, id: str, vips: Sequence[str]) -> None:
+        await self._callbacks.use(id, vips)
+        line.send({"do": "ready", "id": id, "vips": [*vips]})
+
+    async def _resend_sandbox(self, id: str) -> None:
+        if id in self._sockets:
+            self._send_sandbox(id)
+            return
+        try:
+            sockets = await self._callbacks.reopen(id)
+        except OSError as error:
+            log.warning("a container is without names", container=id, error=str(error))
+            return
+        if sockets is not None and id in self._configs:
+            self._sockets[id] = sockets
+            self._send_sandbox(id)
+        elif sockets is not None:
+            sockets.close()
+
+    def _send_sandbox(self, id: str) -> None:
+        """Hand a sandbox's sockets to the resolver, or update the config of an adopted sandbox."""
+        if self._connection is None:
+            return
+        shape = _encode_config(self._configs[id])
+        if (sockets := self._sockets.get(id)) is None:
+            self._connection.send({"do": "change", "id": id, **shape})
+        else:
+            self._connection.send({"do": "serve", "id": id, **shape}, sockets)
+
+    def _send(self, message: Message) -> None:
+        if self._connection is not None:
+            self._connection.send(message)
+
+    def _send_all_records(self) -> None:
+        self._send({"do": "begin"})
+        self._send_records(self._names.pop_full_state())
+        self._send({"do": "commit"})
+
+    def _send_records(self, told: dict[str, dict[str, dict[str, Any]]]) -> None:
+        for network, kinds in told.items():
+            for kind, changed in kinds.items():
+                self._send({"do": "names", "network": network, "kind": kind, "changed": changed})
+
+
+def _encode_config(served: SandboxDnsConfig) -> Message:
+    return {
+        "zones": [[*zone] for zone in served.zones],
+        "upstreams": [[*server] for server in served.upstreams],
+        "links": [[*link] for link in served.links],
+    }

@@ -1,0 +1,160 @@
+"""Configures DNS for each sandbox: its records, its upstream servers and the VIPs that it can reach."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import partial
+
+from common.protocol.wire import Peer, ServiceEndpoint
+from worker.network.kernel import conntrack, namespaces
+from worker.network.kernel.namespaces import NamespaceThreads
+from worker.network.model.catalog import NetworkCatalog
+from worker.network.model.live import LiveNetwork
+from worker.network.model.options import parse_link
+from worker.network.model.records import NetworkRecords, SandboxRecord
+from worker.network.names import files
+from worker.network.names.dns_names import NameTable
+from worker.network.names.dns_sockets import DnsSockets
+from worker.network.names.etc import EtcFiles
+from worker.network.names.resolver_supervisor import ResolverCallbacks, ResolverSupervisor, SandboxDnsConfig
+from worker.network.services.vips import VipBalancer
+
+
+class SandboxDns:
+    def __init__(
+        self,
+        records: NetworkRecords,
+        catalog: NetworkCatalog,
+        etc: EtcFiles,
+        vips: VipBalancer,
+        threads: NamespaceThreads,
+    ) -> None:
+        self._records = records
+        self._catalog = catalog
+        self._etc = etc
+        self._names = NameTable()
+        self._vips = vips
+        self._threads = threads
+        callbacks = ResolverCallbacks(vips.activate, self._reopen)
+        self.resolver = ResolverSupervisor(records.resolver_dir, records.namespaces_dir, self._names, callbacks)
+
+    def needs_resolver(self, record: SandboxRecord) -> bool:
+        """Return whether any of the sandbox's networks uses the embedded resolver."""
+        return bool(self._dns_networks(record))
+
+    def _dns_networks(self, record: SandboxRecord) -> list[LiveNetwork]:
+        networks = (self._catalog.get(endpoint.network_id) for endpoint in record.endpoints)
+        return [network for network in networks if network and network.embedded_dns]
+
+    async def open(self, record: SandboxRecord, sockets: DnsSockets | None = None) -> None:
+        """Register the sandbox's names and start serving it if it needs DNS. A new sandbox passes its already open `sockets`."""
+        self.register(record)
+        if self.needs_resolver(record):
+            adopted = self.resolver.adopted_vips(record.id)
+            self._vips.add_sandbox(
+                record.id,
+                self._records.namespace_path(record.id),
+                _network_ids(record),
+                fresh=sockets is not None,
+                used=adopted or (),
+            )
+            if sockets is None and adopted is None:
+                sockets = await self._open_sockets(record)
+            self.resolver.add_sandbox(record.id, self._build_config(record), sockets)
+            await self.resolver.flush()
+
+    async def update(self, before: SandboxRecord, after: SandboxRecord) -> None:
+        """Apply a change to the sandbox's networks or names."""
+        self._unregister(before)
+        self.register(after)
+        if self.resolver.is_serving(after.id) != self.needs_resolver(after):
+            self.resolver.remove_sandbox(after.id)
+            self._vips.remove_sandbox(after.id)
+            await self.open(after)
+        else:
+            self.resolver.update_sandbox(after.id, self._build_config(after))
+            self._vips.set_sandbox_networks(after.id, _network_ids(after))
+        await self.resolver.flush()
+
+    def rename(self, before: SandboxRecord, after: SandboxRecord) -> None:
+        self._unregister(before)
+        self.register(after)
+
+    async def close(self, record: SandboxRecord) -> None:
+        """Remove the sandbox's names and stop serving it. Idempotent."""
+        self._unregister(record)
+        self.resolver.send_changes()
+        self._vips.remove_sandbox(record.id)
+        self.resolver.remove_sandbox(record.id)
+        await self.resolver.flush()
+
+    def register(self, record: SandboxRecord) -> None:
+        for endpoint in record.endpoints:
+            self._names.add(record.id, endpoint)
+        self.resolver.send_changes()
+
+    async def set_services(self, endpoints: Iterable[ServiceEndpoint]) -> None:
+        """Replace the records of all services, and wait until the resolver has applied them."""
+        self._names.set_services(endpoints)
+        self.resolver.replace_adopted_records()
+        self.resolver.send_changes()
+        await self.resolver.flush()
+
+    def addresses(self, network: str, name: str) -> list[str]:
+        """Return the task addresses if `name` is a service, or else the addresses that it resolves to."""
+        return self._names.addresses(network, f"tasks.{name}") or self._names.addresses(network, name)
+
+    def checksums(self) -> dict[str, int]:
+        """Return the checksum that the resolver should have for each network."""
+        return self._names.checksums()
+
+    async def set_remote_containers(self, peers: Iterable[Peer]) -> None:
+        """Replace the records of standalone containers on other nodes, and wait until the resolver has applied them."""
+        self._names.set_remote_containers(peers)
+        self.resolver.send_changes()
+        await self.resolver.flush()
+
+    def _unregister(self, record: SandboxRecord) -> None:
+        for endpoint in record.endpoints:
+            self._names.remove(record.id, endpoint)
+
+    async def _reopen(self, container_id: str) -> DnsSockets | None:
+        record = next((r for r in self._records.load_sandboxes() if r.id == container_id), None)
+        return await self._open_sockets(record) if record is not None else None
+
+    async def _open_sockets(self, record: SandboxRecord) -> DnsSockets:
+        open_there = partial(namespaces.run_in, self._records.namespace_path(record.id), _replace_sockets)
+        return await self._threads.run(open_there, undo=DnsSockets.close)
+
+    def _build_config(self, record: SandboxRecord) -> SandboxDnsConfig:
+        """Build the sandbox's DNS config. A sandbox with only internal networks gets no upstream servers, so no query leaves them."""
+        zones = [
+            (network.id, network.name, [(str(subnet.network_address), subnet.prefixlen) for subnet in network.subnets])
+            for network in self._dns_networks(record)
+        ]
+        spec = record.spec
+        outside = any(endpoint.gateway4 or endpoint.gateway6 for endpoint in record.endpoints)
+        servers = self._etc.effective_resolv_conf(spec).servers if outside else ()
+        return SandboxDnsConfig(
+            zones, [(s, files.is_loopback(s) and s not in spec.dns) for s in servers], _link_aliases(record)
+        )
+
+
+def _replace_sockets() -> DnsSockets:
+    """Open new DNS sockets and delete the conntrack flows that would keep directing existing clients to the old ones."""
+    sockets = DnsSockets.open_in_current_namespace()
+    conntrack.delete_flows({files.EMBEDDED_DNS_ADDRESS})
+    return sockets
+
+
+def _link_aliases(record: SandboxRecord) -> list[tuple[str, str, str]]:
+    wanted = (
+        (endpoint.network_id, parse_link(text))
+        for endpoint in record.endpoints
+        for text in endpoint.settings.links or ()
+    )
+    return [(network, alias.lower(), name.lower()) for network, (name, alias) in wanted]
+
+
+def _network_ids(record: SandboxRecord) -> list[str]:
+    return [endpoint.network_id for endpoint in record.endpoints]

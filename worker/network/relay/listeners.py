@@ -1,0 +1,201 @@
+"""Accepts connections on the relay's ports, picks a backend, sends the PROXY header and copies data in both directions."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import socket
+import struct
+from collections.abc import Iterator
+from contextlib import suppress
+
+from worker.network.relay.wire import RelayPort
+
+BACKLOG = 1024
+CONNECT_TIMEOUT = 5.0  # seconds per backend
+WILDCARD_ADDRESSES = {socket.AF_INET: "0.0.0.0", socket.AF_INET6: "::"}
+_ACCEPT_RETRY_DELAY = 0.1  # seconds to wait after running out of descriptors
+_LINGER_RESET = (1).to_bytes(4, "little") + bytes(4)  # SO_LINGER value that closes with RST instead of FIN
+_V2_SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n"
+_V2_PROXY_COMMAND = 0x21  # version 2, command PROXY
+_V2_FAMILY_CODES = {socket.AF_INET: 0x11, socket.AF_INET6: 0x21}  # address family and stream transport
+_BUFFER = memoryview(bytearray(1 << 18))  # shared by all connections
+_COPIES_PER_YIELD = 16  # keeps one fast connection from starving the others
+
+
+class RelayListener:
+    """Listens on one port on all host addresses. Raises OSError if the port is in use."""
+
+    def __init__(self, number: int, port: RelayPort, group: asyncio.TaskGroup) -> None:
+        self.port = port
+        self._group = group
+        self._round_robin_index = 0
+        self._sockets: list[socket.socket] = []
+        try:
+            for family, address in WILDCARD_ADDRESSES.items():
+                self._sockets.append(_open_listener(family, address, number))
+        except OSError:
+            self._close_sockets()
+            raise
+        self._tasks = [group.create_task(self._accept(sock)) for sock in self._sockets]
+
+    def close(self) -> None:
+        """Stop accepting connections. Established connections continue."""
+        for task in self._tasks:
+            task.cancel()
+        self._close_sockets()
+
+    def _close_sockets(self) -> None:
+        for sock in self._sockets:
+            sock.close()
+
+    async def _accept(self, listening: socket.socket) -> None:
+        loop = asyncio.get_running_loop()
+        while True:
+            try:
+                client, _ = await loop.sock_accept(listening)
+            except OSError as error:
+                if error.errno not in (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.ECONNABORTED):
+                    raise
+                await asyncio.sleep(_ACCEPT_RETRY_DELAY)
+                continue
+            self._group.create_task(self._relay(client))
+
+    async def _relay(self, client: socket.socket) -> None:
+        with client:
+            client.setblocking(False)
+            try:
+                with await self._connect() as backend:
+                    for sock in (client, backend):
+                        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+                    await self._send_header_and_copy(client, backend)
+            except OSError:
+                _reset_on_close(client)
+
+    async def _send_header_and_copy(self, client: socket.socket, backend: socket.socket) -> None:
+        said = build_proxy_header(
+            self.port.version, _strip_zone(client.getpeername()), _strip_zone(client.getsockname())
+        )
+        try:
+            await asyncio.get_running_loop().sock_sendall(backend, said)
+            await copy_bidirectional(client, backend)
+        except* OSError:
+            _reset_on_close(client)
+            _reset_on_close(backend)
+
+    async def _connect(self) -> socket.socket:
+        """Connect to the next available backend, round-robin. Raises OSError if none accepts."""
+        failure = OSError(errno.ECONNREFUSED, "no task takes connections")
+        for address, number in self._backends_round_robin():
+            try:
+                return await _connect_to_backend(address, number, self.port.sources)
+            except OSError as error:
+                failure = error
+        raise failure
+
+    def _backends_round_robin(self) -> Iterator[tuple[str, int]]:
+        backends = self.port.backends
+        self._round_robin_index += 1
+        for number in range(len(backends)):
+            yield backends[(self._round_robin_index + number) % len(backends)]
+
+
+def _open_listener(family: socket.AddressFamily, address: str, number: int) -> socket.socket:
+    sock = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
+    try:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if family == socket.AF_INET6:
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        sock.bind((address, number))
+        sock.listen(BACKLOG)
+    except OSError:
+        sock.close()
+        raise
+    return sock
+
+
+async def _connect_to_backend(address: str, number: int, sources: list[str]) -> socket.socket:
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    sock = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
+    try:
+        if own := next((source for source in sources if (":" in source) == (":" in address)), ""):
+            sock.bind((own, 0))
+        async with asyncio.timeout(CONNECT_TIMEOUT):
+            await asyncio.get_running_loop().sock_connect(sock, (address, number))
+    except BaseException as error:
+        sock.close()
+        if isinstance(error, TimeoutError):
+            raise OSError(errno.ETIMEDOUT, "the task does not answer") from None
+        raise
+    return sock
+
+
+def _strip_zone(address: tuple[str, int]) -> tuple[str, int]:
+    """Remove the zone suffix from a link-local address."""
+    return address[0].partition("%")[0], address[1]
+
+
+def _reset_on_close(sock: socket.socket) -> None:
+    with suppress(OSError):
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET)
+
+
+def build_proxy_header(version: str, client: tuple[str, int], asked: tuple[str, int]) -> bytes:
+    """Build the PROXY protocol header (`version` is v1 or v2), as specified in HAProxy's proxy-protocol.txt.
+
+    `client` and `asked` are the source and destination (address, port), and must have the same IP version.
+    """
+    family = socket.AF_INET6 if ":" in client[0] else socket.AF_INET
+    if version == "v1":
+        word = "TCP6" if family == socket.AF_INET6 else "TCP4"
+        return f"PROXY {word} {client[0]} {asked[0]} {client[1]} {asked[1]}\r\n".encode()
+    addresses = b"".join(socket.inet_pton(family, address) for address, _ in (client, asked))
+    body = addresses + struct.pack("!HH", client[1], asked[1])
+    return _V2_SIGNATURE + struct.pack("!BBH", _V2_PROXY_COMMAND, _V2_FAMILY_CODES[family], len(body)) + body
+
+
+async def copy_bidirectional(one: socket.socket, other: socket.socket) -> None:
+    """Copy data in both directions, propagating half-closes.
+
+    Raises OSError if either connection fails; the caller must then reset both.
+    """
+    async with asyncio.TaskGroup() as group:
+        group.create_task(_copy(one, other))
+        group.create_task(_copy(other, one))
+
+
+async def _copy(source: socket.socket, target: socket.socket) -> None:
+    loop = asyncio.get_running_loop()
+    turns = 0
+    while True:
+        try:
+            count = source.recv_into(_BUFFER)
+        except BlockingIOError:
+            await _wait_readable(loop, source)
+            continue
+        if not count:
+            break
+        try:
+            sent = target.send(_BUFFER[:count])
+        except BlockingIOError:
+            sent = 0
+        if sent < count:
+            await loop.sock_sendall(target, bytes(_BUFFER[sent:count]))
+        elif (turns := turns + 1) % _COPIES_PER_YIELD == 0:
+            await asyncio.sleep(0)
+    target.shutdown(socket.SHUT_WR)
+
+
+def _resolve_future(ready: asyncio.Future[None]) -> None:
+    if not ready.done():
+        ready.set_result(None)
+
+
+async def _wait_readable(loop: asyncio.AbstractEventLoop, sock: socket.socket) -> None:
+    ready: asyncio.Future[None] = loop.create_future()
+    loop.add_reader(sock, _resolve_future, ready)
+    try:
+        await ready
+    finally:
+        loop.remove_reader(sock)

@@ -1,0 +1,77 @@
+"""Runs the relay process: `python -m shoal relay SOCKET`.
+
+It applies the config of whichever daemon connects to its socket, and keeps running without one. After receiving a config with no
+ports, it exits once its connections have closed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import resource
+from pathlib import Path
+
+import msgspec
+
+from common.aio import asyncio311
+from worker.network.relay.listeners import RelayListener
+from worker.network.relay.wire import RelayConfig, RelayResponse
+
+MAX_CONFIG_SIZE = 16 << 20  # bytes
+
+
+class Relay:
+    def __init__(self, group: asyncio.TaskGroup) -> None:
+        self._group = group
+        self._listeners: dict[int, RelayListener] = {}
+        self.finished = asyncio.Event()
+
+    async def handle_daemon(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Apply configs from one daemon until it disconnects."""
+        try:
+            while line := await reader.readline():
+                answer = self._apply_config(msgspec.json.decode(line, type=RelayConfig))
+                writer.write(msgspec.json.encode(answer) + b"\n")
+                await writer.drain()
+                if not self._listeners and not answer.failed:
+                    self.finished.set()
+        except (OSError, ValueError):
+            pass  # the next daemon sends the full config
+        finally:
+            writer.close()
+
+    def _apply_config(self, config: RelayConfig) -> RelayResponse:
+        for number in [number for number in self._listeners if number not in config.ports]:
+            self._listeners.pop(number).close()
+        failed = {}
+        for number, port in config.ports.items():
+            if number in self._listeners:
+                self._listeners[number].port = port
+                continue
+            try:
+                self._listeners[number] = RelayListener(number, port, self._group)
+            except OSError as error:
+                failed[number] = error.strerror or str(error)
+        return RelayResponse(failed)
+
+
+async def serve(path: Path) -> None:
+    async with asyncio.TaskGroup() as group:
+        relay = Relay(group)
+        path.unlink(missing_ok=True)
+        old = os.umask(0o177)
+        try:
+            server = await asyncio.start_unix_server(relay.handle_daemon, path, limit=MAX_CONFIG_SIZE)
+        finally:
+            os.umask(old)
+        await relay.finished.wait()
+        path.unlink(missing_ok=True)
+        server.close()
+
+
+def main(arguments: list[str]) -> int:
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # each connection needs two descriptors
+    asyncio311.patch_asyncio()
+    asyncio.run(serve(Path(arguments[0])))
+    return 0

@@ -1,0 +1,151 @@
+"""Writes the proxy's access log, with one JSON line per completed request.
+
+HAProxy logs to a named pipe, which buffers lines while the daemon restarts. If the pipe is full, lines are dropped and requests
+are not delayed. Headers and query strings are not logged, because they may contain secrets. Client-controlled fields are
+Base64-encoded in the pipe, so they cannot inject fields or lines.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import os
+from base64 import b64decode
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
+from pathlib import Path
+
+import msgspec
+
+from common.aio.timeouts import wait_event
+from common.protocol.wire import ServiceEndpoint
+from worker.proxy.sites import Site
+from worker.runtime.logdrivers.file import FileLogDriver
+from worker.runtime.logdrivers.queue import LogQueue
+
+MAX_LOG_SIZE = 10 << 20  # bytes, for both the current and the rotated file
+CLIENT_CLOSED_STATUS = 499  # the client disconnected before the response
+LOG_FD_VARIABLE = "LOG"  # environment variable with the pipe's descriptor
+_PIPE_SIZE = 1 << 20  # bytes; the kernel's default limit
+_READ_SIZE = 1 << 16  # bytes
+_NAMES_TIMEOUT = 10.0  # seconds before logging without service and task names
+_MAX_REMOVED_NAMES = 1000  # removed tasks and services that may still finish a request
+_MAX_LINE_LENGTH = 4000  # bytes; pipe writes of up to 4096 are atomic
+_CLIENT_FIELDS = {  # truncated to fit in one line
+    "method": "method,bytes(0,30)",
+    "host": "var(txn.host),bytes(0,255)",
+    "path": "path,field(1,#),bytes(0,2000)",
+}
+_PROXY_FIELDS = ("%[date(0,ms)]", "%ci", "%ST", "%B", "%Ta", "%b", "%s", "%si")
+
+
+def log_directives() -> Iterator[str]:
+    """Yield the frontend's logging directives. They must follow the rules that determine the client address."""
+    chosen = (f"%[var(txn.told_{name})]" for name in _CLIENT_FIELDS)
+    yield f'  log "fd@${{{LOG_FD_VARIABLE}}}" len {_MAX_LINE_LENGTH} format raw local0'
+    yield f"  log-format '{' '.join((*_PROXY_FIELDS, *chosen))}'"
+    yield "  option dontlognull"
+    for name, kept in _CLIENT_FIELDS.items():
+        yield f"  http-request set-var(txn.told_{name}) '{kept},base64'"
+
+
+class LogNames(msgspec.Struct, frozen=True):
+    """Translates identifiers in HAProxy's log lines.
+
+    `services` maps service IDs to names, `sites` maps single-service backends to service IDs, and `tasks` maps IP addresses to
+    task IDs.
+    """
+
+    services: Mapping[str, str] = {}
+    sites: Mapping[str, str] = {}
+    tasks: Mapping[str, str] = {}
+
+    def with_endpoints(self, sites: Iterable[Site], endpoints: Iterable[ServiceEndpoint]) -> LogNames:
+        there = [endpoint for endpoint in endpoints if endpoint.web]
+        backends = [backend for endpoint in there for backend in endpoint.backends]
+        return LogNames(
+            services=_merge_keeping_removed(self.services, {one.service_id: one.service_name for one in there}),
+            sites={site.name: site.pools[0].service for site in sites if len(site.pools) == 1},
+            tasks=_merge_keeping_removed(
+                self.tasks, {ip: one.task_id for one in backends for ip in (one.address, one.address6) if ip}
+            ),
+        )
+
+
+def _merge_keeping_removed(before: Mapping[str, str], now: Mapping[str, str]) -> dict[str, str]:
+    former = [(key, value) for key, value in before.items() if key not in now]
+    return {**dict(former[-_MAX_REMOVED_NAMES:]), **now}
+
+
+def format_entry(told: bytes, known: LogNames) -> bytes:
+    """Convert an HAProxy log line to JSON. Return b"" for any other line, such as a connection without a request."""
+    fields = told.decode(errors="replace").split(" ")
+    if len(fields) != len(_PROXY_FIELDS) + len(_CLIENT_FIELDS) or not fields[0].isdecimal():
+        return b""
+    at, client, status, length, milliseconds, site, server, address = fields[: len(_PROXY_FIELDS)]
+    method, host, path = map(_decode_field, fields[len(_PROXY_FIELDS) :])
+    service = server.rpartition(".")[0] or known.sites.get(site, "")
+    made = {
+        "time": datetime.fromtimestamp(int(at) / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z"),
+        "client": client,
+        "method": method,
+        "host": host,
+        "path": path,
+        "status": int(status) if int(status) > 0 else CLIENT_CLOSED_STATUS,
+        "bytes": int(length),
+        "seconds": max(0, int(milliseconds)) / 1000,
+        "service": known.services.get(service, service),
+        "task": known.tasks.get(address, ""),
+    }
+    return msgspec.json.encode(made) + b"\n"
+
+
+def _decode_field(field: str) -> str:
+    return "" if field == "-" else b64decode(field).decode(errors="backslashreplace")
+
+
+class AccessLog:
+    """Copies log lines from the named pipe `pipe` to `file`."""
+
+    def __init__(self, file: Path, pipe: Path) -> None:
+        self._queue = LogQueue(str(file), FileLogDriver(file, MAX_LOG_SIZE))
+        self._pipe = pipe
+        self._names = LogNames()
+        self._names_received = asyncio.Event()
+        self._partial_line = b""
+
+    def update_names(self, sites: Iterable[Site], endpoints: Iterable[ServiceEndpoint]) -> None:
+        self._names = self._names.with_endpoints(sites, endpoints)
+        self._names_received.set()
+
+    async def run(self) -> None:
+        """Write log lines forever. At startup, wait for the service names, but time out in case the managers are unreachable."""
+        await wait_event(_NAMES_TIMEOUT, self._names_received)
+        loop = asyncio.get_running_loop()
+        with self.open_pipe() as pipe:
+            loop.add_reader(pipe, self._read, pipe)
+            try:
+                await self._queue.run()
+            finally:
+                loop.remove_reader(pipe)
+
+    @contextmanager
+    def open_pipe(self) -> Iterator[int]:
+        """Open the pipe for reading and writing, so that it has both ends for as long as HAProxy holds the descriptor."""
+        self._pipe.parent.mkdir(parents=True, exist_ok=True)
+        with suppress(FileExistsError):
+            os.mkfifo(self._pipe, 0o600)
+        descriptor = os.open(self._pipe, os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
+        try:
+            with suppress(OSError):  # keep the default size
+                fcntl.fcntl(descriptor, fcntl.F_SETPIPE_SZ, _PIPE_SIZE)
+            yield descriptor
+        finally:
+            os.close(descriptor)
+
+    def _read(self, pipe: int) -> None:
+        with suppress(BlockingIOError):
+            *lines, self._partial_line = (self._partial_line + os.read(pipe, _READ_SIZE)).split(b"\n")
+            for made in filter(None, (format_entry(told, self._names) for told in lines)):
+                self._queue.put(made)

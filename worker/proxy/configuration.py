@@ -1,0 +1,416 @@
+"""Renders HAProxy's configuration and the files that it references. The same plan always produces the same output.
+
+One HTTP frontend matches each request to a route, whose settings are in its backend (worker/proxy/backends.py). If any route uses
+TLS passthrough, a TCP frontend ahead of it dispatches on SNI. Descriptors and limits are passed in environment variables, so the
+text does not change when the daemon restarts.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from ipaddress import ip_network
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from common.web.service_routes import CLUSTER_PROBE_PATH, acme_hostnames
+from worker.proxy import accesslog, quoting
+from worker.proxy.backends import (
+    LOGIN_SOCKET,
+    PAGES_DIR,
+    has_lua_only_hashes,
+    render_http_backend,
+    render_passthrough_backend,
+    render_userlists,
+)
+from worker.proxy.plan import ProxyPlan, tls_hostnames
+from worker.proxy.sites import Site
+from worker.proxy.slots import ServerSlot
+from worker.proxy.spare_backends import DEFAULT_SITE, has_default_settings
+
+CONFIG_FILE, CHROOT_DIR = "haproxy.cfg", "jail"
+_TLS_SOCKET, _CLEARTEXT_SOCKET = "inner.sock", "clear.sock"  # frontend sockets with and without TLS
+# Sockets in CHROOT_DIR through which HAProxy connects to itself or to its successor, keyed by environment variable.
+INTERNAL_SOCKETS = {"INNER": _TLS_SOCKET, "CLEAR": _CLEARTEXT_SOCKET, "LOGIN": LOGIN_SOCKET}
+ROUTES_MAP, ACME_HOSTS_MAP = "routes", "proved"
+PASSTHROUGH_MAP, TRUSTED_PROXIES_FILE, BACKENDS_FILE, RAW_ERRORS_FILE = "through", "trusted", "backends", "refused"
+CERTIFICATES_DIR, LUA_SCRIPT, _USERLISTS_DIR = "certificates", "shoal.lua", "accounts"
+CRT_LIST_FILE = f"{CERTIFICATES_DIR}/list"
+_PATH_END = "/?"  # cannot occur in a path, because "?" starts the query
+_MIN_BUFFER_SIZE, _BUFFER_HEADROOM = 16384, 4096  # bytes; headroom is needed on top of an error page
+_MAX_BUFFER_SIZE = 1 << 20
+_TLS_BIND_OPTIONS = f" ssl strict-sni alpn h2,http/1.1 crt-list {CRT_LIST_FILE}"
+_FORWARDED_HEADERS = {
+    "X-Forwarded-For": "src",
+    "X-Real-IP": "src",
+    "X-Forwarded-Proto": "var(txn.scheme)",
+    "X-Forwarded-Host": "req.hdr(host)",
+}
+_SET_HOST_RULE = "http-request set-var(txn.host) req.hdr(host),field(1,:),lower,rtrim(.)"
+_URI_NORMALIZERS = (
+    *("fragment-strip", "percent-to-uppercase", "path-merge-slashes"),
+    *("path-strip-dot", "path-strip-dotdot full"),
+)
+_CIPHERS = ":".join(
+    f"ECDHE-{key}-{cipher}"
+    for cipher in ("AES128-GCM-SHA256", "AES256-GCM-SHA384", "CHACHA20-POLY1305")
+    for key in ("ECDSA", "RSA")
+)
+
+
+def render_files(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot]) -> dict[str, bytes]:
+    """Return all configuration files, keyed by their path relative to HAProxy's working directory."""
+    return {
+        CONFIG_FILE: _render_config(plan, servers, (*plan.sites, *plan.spare)),
+        **_static_files(plan),
+        **render_maps(plan),
+    }
+
+
+def config_fingerprint(plan: ProxyPlan) -> bytes:
+    """Return the first line for CONFIG_FILE: a hash of everything in the plan that requires a reload to change."""
+    own = [site for site in plan.sites if site.wakes or not has_default_settings(site.address)]
+    sticky = {site.name: plan.servers.get(site.name, []) for site in own if site.address.sticky}
+    made = _static_files(plan) | {CONFIG_FILE: _render_config(replace(plan, servers=sticky), {}, (*own, DEFAULT_SITE))}
+    digest = hashlib.sha256()
+    for name, data in made.items():
+        digest.update(f"{name} {len(data)} ".encode() + data)
+    return f"# {digest.hexdigest()}\n".encode()
+
+
+def read_fingerprint(config: bytes) -> bytes:
+    """Return the fingerprint line of a running configuration."""
+    return config[: config.find(b"\n") + 1]
+
+
+def render_maps(plan: ProxyPlan) -> dict[str, bytes]:
+    """Return the key-value files that worker/proxy/hot_update.py can update at run time. BACKENDS_FILE is read only by the next daemon."""
+    hosts = tls_hostnames(plan.sites)
+    made = {
+        ROUTES_MAP: _join_lines(f"{at} {to}" for at, to in _route_map(plan).items()),
+        CRT_LIST_FILE: _join_lines(f"{certificate_path(host)} {host}" for host in hosts),
+    }
+    if plan.settings.thumbprint:  # HAProxy loads a map only if a rule references it
+        made[ACME_HOSTS_MAP] = _join_lines(
+            f"{host} yes" for host in acme_hostnames(site.address for site in plan.sites)
+        )
+    backends = msgspec.json.encode({site.address.host_path: site.name for site in plan.sites})
+    return {name: text.encode() for name, text in made.items()} | {BACKENDS_FILE: backends}
+
+
+def certificate_path(host: str) -> str:
+    """Return the path of the file with the hostname's certificate and key."""
+    return f"{CERTIFICATES_DIR}/{quoting.sanitize_name(host)}.pem"
+
+
+def drop_rejected_raw_lines(plan: ProxyPlan, config: bytes, refusal: str) -> tuple[ProxyPlan, str]:
+    """Remove the raw lines that made HAProxy reject `config`, and return the new plan and the affected route.
+
+    HAProxy's error names either the line or the backend. The route is "" if raw lines are not the cause.
+    """
+    line = re.search(rf"{CONFIG_FILE}:(\d+)\]", refusal)
+    above = config.decode().splitlines()[: int(line[1])] if line else []
+    section = next((one.split()[1] for one in reversed(above) if one.startswith("backend ")), "")
+    for site in plan.sites:
+        if site.address.raw and (site.name == section or f"'{site.name}'" in refusal):
+            bare = replace(site.pools[0], address=replace(site.address, raw=[]))
+            kept = tuple(replace(one, pools=(bare, *one.pools[1:])) if one is site else one for one in plan.sites)
+            return replace(plan, sites=kept), site.address.host_path
+    return plan, ""
+
+
+def strip_error_location(refusal: str) -> str:
+    """Strip the location from an HAProxy error, since it refers to a generated file."""
+    return re.sub(r"^.*\[[^]]*\] *: *", "", refusal)
+
+
+def _static_files(plan: ProxyPlan) -> dict[str, bytes]:
+    made = {
+        PASSTHROUGH_MAP: _join_lines(f"{site.address.host} {site.name}" for site in plan.passthrough_sites).encode(),
+        TRUSTED_PROXIES_FILE: _join_lines(_valid_cidrs(plan.settings.trusted)).encode(),
+    }
+    made |= {f"{PAGES_DIR}/{quoting.sanitize_name(id)}": page for id, page in plan.settings.pages.items()}
+    return made | (_lua_files(plan) if _needs_lua(plan) else {})
+
+
+def _needs_lua(plan: ProxyPlan) -> bool:
+    asks = any(site.wakes or site.address.login or site.address.max_body for site in plan.http_sites)
+    return asks or any(map(has_lua_only_hashes, plan.userlists.values()))
+
+
+def _lua_files(plan: ProxyPlan) -> dict[str, bytes]:
+    """Return the Lua script and the user lists whose hashes it has to verify."""
+    known = {quoting.sanitize_name(id): data for id, data in plan.userlists.items() if has_lua_only_hashes(data)}
+    listed = {
+        f"{_USERLISTS_DIR}/list": _join_lines(known).encode(),
+        LUA_SCRIPT: Path(__file__).with_name(LUA_SCRIPT).read_bytes(),
+    }
+    return listed | {f"{_USERLISTS_DIR}/{id}": data for id, data in known.items()}
+
+
+def _route_map(plan: ProxyPlan) -> dict[str, str]:
+    """Map each prefix of the lookup key (host + path + `_PATH_END`) to a backend name or a redirect URL."""
+    return {f"{host}/": to for host, to in _redirect_hosts(plan).items()} | {
+        _route_key(site): site.name for site in plan.http_sites
+    }
+
+
+def _route_key(site: Site) -> str:
+    host, path = site.address.host, quoting.encode_path(site.address.path)
+    return f"{host}{path or '/'}{_PATH_END}" if site.address.exact else f"{host}{path}/"
+
+
+def _join_lines(lines: Iterable[str]) -> str:
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _valid_cidrs(texts: Iterable[str]) -> Iterator[str]:
+    for text in texts:
+        try:
+            yield str(ip_network(text, strict=False))
+        except ValueError:
+            continue  # may be syntax from a newer release
+
+
+def _redirect_hosts(plan: ProxyPlan) -> dict[str, str]:
+    """Return the hosts that always redirect: alias hostnames, and plain HTTP requests for TLS passthrough hosts."""
+    found = {site.address.host: f"https://{site.address.host}" for site in plan.passthrough_sites}
+    for site in plan.sites:
+        scheme = "http" if site.address.tls == "off" else "https"
+        found |= dict.fromkeys(site.address.also, f"{scheme}://{site.address.host}")
+    return found
+
+
+def _render_config(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot], sites: Iterable[Site]) -> bytes:
+    return ("\n\n".join(_sections(plan, servers, sites)) + "\n").encode()
+
+
+def _sections(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot], sites: Iterable[Site]) -> Iterator[str]:
+    yield _global_section(plan)
+    yield _DEFAULTS
+    if through := [*plan.passthrough_sites]:
+        yield _sni_frontend(plan)
+    yield _http_frontend(plan, inner=bool(through))
+    if any(site.address.login for site in plan.http_sites):
+        yield _forward_auth_frontend()
+    yield _default_backend()
+    yield _successor_backend()
+    yield from render_userlists(plan)
+    for site in sites:
+        make = render_passthrough_backend if site.address.tls == "passthrough" else render_http_backend
+        yield make(plan, site, servers)
+
+
+def _global_section(plan: ProxyPlan) -> str:
+    longest = max((len(page) for page in plan.settings.pages.values()), default=0)
+    buffer = next(
+        size
+        for size in (_MIN_BUFFER_SIZE << n for n in range(20))
+        if size >= longest + _BUFFER_HEADROOM or size >= _MAX_BUFFER_SIZE
+    )
+    lua = f"  lua-load {LUA_SCRIPT}\n" if _needs_lua(plan) else ""
+    return f"""global
+  expose-experimental-directives
+  stats socket "fd@${{ADMIN}}" level admin
+  chroot {CHROOT_DIR}
+  uid 65534
+  gid 65534
+  maxconn "${{CONNECTIONS}}"
+{lua}  tune.bufsize {buffer}
+  ssl-default-bind-options prefer-client-ciphers ssl-min-ver TLSv1.2 no-tls-tickets
+  ssl-default-bind-ciphers {_CIPHERS}"""
+
+
+_DEFAULTS = """defaults
+  mode http
+  option idle-close-on-response
+  option redispatch 1
+  option clitcpka
+  option srvtcpka
+  retries 3
+  retry-on conn-failure empty-response
+  timeout connect 3s
+  timeout client 5m
+  timeout http-request 30s
+  timeout http-keep-alive 1m
+  timeout queue 10s
+  timeout server 5m
+  timeout tunnel 24d"""
+
+
+def _bind_line(variable: str, count: int, *inside: str, options: str = "") -> Iterator[str]:
+    """Yield a single bind line for all sockets, because each line loads its own copy of every certificate."""
+    if variables := [*(f"{variable}{number}" for number in range(count)), *inside]:
+        places = ",".join(f"fd@${{{name}}}" for name in variables)
+        yield f'  bind "{places}"{options}'
+
+
+def _sni_frontend(plan: ProxyPlan) -> str:
+    """Render the TCP frontend that dispatches TLS connections by SNI before they are decrypted."""
+    return "\n".join(
+        (
+            "frontend names",
+            "  mode tcp",
+            *_bind_line("SECURE", plan.secure),
+            *_proxy_protocol_rules(plan),
+            "  tcp-request inspect-delay 10s",
+            "  tcp-request content set-var(sess.name) req.ssl_sni,lower",
+            "  tcp-request content reject if { var(sess.name) -m end .localhost } !{ src 127.0.0.0/8 ::1 }",
+            "  tcp-request content accept if { req.ssl_hello_type 1 }",
+            f"  use_backend %[var(sess.name),map_str({PASSTHROUGH_MAP})] if {{ var(sess.name),map_str({PASSTHROUGH_MAP}) -m found }}",
+            "  default_backend .inner",
+            "",
+            "backend .inner",
+            "  mode tcp",
+            f"  server inner unix@/{_TLS_SOCKET} send-proxy-v2",
+        )
+    )
+
+
+def _proxy_protocol_rules(plan: ProxyPlan) -> Iterator[str]:
+    if plan.settings.proxy_protocol:
+        yield f"  tcp-request connection expect-proxy layer4 if {{ src -f {TRUSTED_PROXIES_FILE} }}"
+
+
+def _http_frontend(plan: ProxyPlan, *, inner: bool) -> str:
+    """Render the main frontend. Connections on internal sockets have no source address and start with a PROXY protocol header."""
+    return "\n".join(
+        (
+            "frontend web",
+            *_bind_line("PLAIN", plan.plain, "CLEAR"),
+            *_bind_line("SECURE", 0 if inner else plan.secure, "INNER", options=_TLS_BIND_OPTIONS),
+            "  tcp-request connection expect-proxy layer4 unless { src -m found }",
+            *_proxy_protocol_rules(plan),
+            *_handoff_rules(),
+            *_client_identity_rules(plan),
+            f"  {_SET_HOST_RULE}",
+            *(accesslog.log_directives() if plan.logged else ()),
+            *_challenge_rules(plan),
+            *_localhost_rules(),
+            *_routing_rules(),
+        )
+    )
+
+
+def _handoff_rules() -> Iterator[str]:
+    """Yield rules that make a replaced process forward requests unchanged to its successor.
+
+    A replaced process accepts one more request on each keep-alive connection. Its runtime API is closed, so its task list may be
+    stale.
+    """
+    yield "  http-request set-var(txn.late) bool(1) if { stopping }"
+    yield "  http-request allow if { var(txn.late) -m found }"
+    yield "  use_backend .successor if { var(txn.late) -m found }"
+
+
+def _successor_backend() -> str:
+    """Render the backend that reaches the successor, matching the client's TLS and HTTP version.
+
+    The successor handles timeouts and logging.
+    """
+    clear = f"unix@/{_CLEARTEXT_SOCKET} send-proxy-v2 weight 0"
+    secure = f"unix@/{_TLS_SOCKET} send-proxy-v2 weight 0 ssl verify none no-ssl-reuse sni ssl_fc_sni"
+    return "\n".join(
+        (
+            "backend .successor",
+            "  http-request set-log-level silent",
+            "  http-request disable-l7-retry unless { method GET HEAD OPTIONS }",
+            "  http-reuse never",
+            "  no option redispatch",
+            "  timeout server 24d",
+            "  use-server %[ssl_fc,iif(secure,clear)]%[fc_http_major] if TRUE",
+            f"  server clear1 {clear}",
+            f"  server clear2 {clear} proto h2",
+            f"  server secure1 {secure}",
+            f"  server secure2 {secure} alpn h2,http/1.1",
+        )
+    )
+
+
+def _forward_auth_frontend() -> str:
+    """Render the frontend for the forward-auth requests that the proxy sends to itself."""
+    return "\n".join(
+        (
+            "frontend own",
+            '  bind "fd@${LOGIN}"',
+            "  http-request set-var(txn.scheme) str(https)",
+            f"  {_SET_HOST_RULE}",
+            *_routing_rules(),
+        )
+    )
+
+
+def _client_identity_rules(plan: ProxyPlan) -> Iterator[str]:
+    """Yield rules that determine the client's IP and scheme.
+
+    X-Forwarded-* headers count only from trusted proxies, for up to four hops.
+    """
+    yield "  http-request set-var(txn.scheme) ssl_fc,iif(https,http)"
+    forged = "  http-request del-header X-Forwarded- -m beg"
+    if not plan.settings.trusted:
+        yield forged
+    else:
+        yield f"  acl trusted src -f {TRUSTED_PROXIES_FILE}"
+        yield f"{forged} if !trusted"
+        yield "  http-request set-var(txn.scheme) str(https) if trusted { req.hdr(x-forwarded-proto) -m str -i https }"
+        for number in range(1, 5):
+            yield f"  http-request set-src req.hdr_ip(x-forwarded-for,-{number}) if trusted"
+    for name, value in _FORWARDED_HEADERS.items():
+        yield f"  http-request set-header {name} %[{value}]"
+    yield "  http-request del-header Forwarded"
+    yield "  http-request del-header Proxy"
+
+
+def _challenge_rules(plan: ProxyPlan) -> Iterator[str]:
+    """Yield rules that serve the cluster marker for `shoal doctor` and ACME HTTP-01 challenges (RFC 8555, 8.3), which can reach
+    any node.
+    """
+    if plan.settings.mark:
+        said = quoting.quote_word(plan.settings.mark)
+        yield f"  http-request return status 200 content-type text/plain string {said} if {{ path {CLUSTER_PROBE_PATH} }}"
+    if plan.settings.thumbprint:
+        said = quoting.quote_word(
+            f"%[path,field(-1,/)].{quoting.sanitize_name(plan.settings.thumbprint).replace('.', '_')}"
+        )
+        asked = f"{{ path -m reg ^/[.]well-known/acme-challenge/[A-Za-z0-9_-]+$ }} {{ var(txn.host),map_str({ACME_HOSTS_MAP}) -m found }}"
+        yield f"  http-request return status 200 content-type text/plain lf-string {said} if {asked}"
+
+
+def _localhost_rules() -> Iterator[str]:
+    """Yield rules that restrict `localhost` names to loopback clients. The regex comes last, so that few requests evaluate it."""
+    yield "  acl near src 127.0.0.0/8 ::1"
+    local = "{ var(txn.host) -m end localhost } !near { var(txn.host) -m reg (^|[.])localhost$ }"
+    yield f"  {_not_found_rule('This address is for its own machine alone.')} if {local}"
+
+
+def _routing_rules() -> Iterator[str]:
+    """Yield rules that match a route on the normalized path. The task still receives the original path."""
+    odd, way = "if { var(txn.asked) -m found }", f"concat(,txn.path,{_PATH_END}),map_beg({ROUTES_MAP})"
+    yield "  http-request set-var(txn.asked) pathq if { path -m reg '[%#]|//|/[.]' }"
+    yield "  http-request normalize-uri percent-decode-unreserved"  # HAProxy 2.6 skips this rule if it has a condition
+    for step in _URI_NORMALIZERS:
+        yield f"  http-request normalize-uri {step} {odd}"
+    yield "  http-request set-var(txn.path) path"
+    yield f"  http-request set-pathq %[var(txn.asked)] {odd}"
+    yield f"  http-request set-var(txn.to) var(txn.host),{way}"
+    yield f"  http-request set-var(txn.to) var(txn.host),regsub(^[^.]+,*),{way} unless {{ var(txn.to) -m found }}"
+    yield "  use_backend %[var(txn.to)]"
+    yield "  default_backend .elsewhere"
+
+
+def _default_backend() -> str:
+    """Render the default backend, which redirects or returns 404. `use_backend` falls through to it for unknown backend names."""
+    return "\n".join(
+        (
+            "backend .elsewhere",
+            "  http-request redirect prefix %[var(txn.to)] code 308 if { var(txn.to) -m found }",
+            f"  {_not_found_rule('No service has this address.')}",
+        )
+    )
+
+
+def _not_found_rule(text: str) -> str:
+    return f"http-request return status 404 content-type text/plain string {quoting.quote_word(text)}"

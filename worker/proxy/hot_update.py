@@ -1,0 +1,58 @@
+"""Applies route and certificate changes to a running HAProxy through its runtime API."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from common.errors import Unavailable
+from worker.proxy.configuration import BACKENDS_FILE, CRT_LIST_FILE, certificate_path
+from worker.proxy.process import HAProxyProcesses
+
+MapFiles = Mapping[str, bytes]
+
+
+async def apply_hot_update(processes: HAProxyProcesses, tables: MapFiles, new: Mapping[str, bytes]) -> None:
+    """Apply the map files `tables` and the `new` certificates, keyed by hostname.
+
+    Raises Unavailable if HAProxy rejects any change.
+
+    A certificate is added before its route and removed after it.
+    """
+    runtime = processes.runtime_api(processes.pid)
+    before = {name: processes.read_file(name) for name in tables}
+    had, wanted = parse_map(before[CRT_LIST_FILE]), parse_map(tables[CRT_LIST_FILE])
+    for name, pem in new.items():
+        if (file := certificate_path(name)) not in had:
+            await runtime.set_certificate(file, pem, name)
+        elif pem != processes.read_file(file):
+            await runtime.set_certificate(file, pem)
+    if refused := await runtime.run_commands(map_update_commands(before, tables)):
+        raise Unavailable(f"HAProxy refuses new addresses: {refused[0]}")
+    for file in had.keys() - wanted.keys():
+        await runtime.remove_certificate(file)
+    processes.write_files({**{certificate_path(name): pem for name, pem in new.items()}, **tables})
+
+
+def map_update_commands(before: MapFiles, after: MapFiles) -> Iterator[str]:
+    """Yield the commands that update the maps. Additions come before deletions, so that a lookup always finds an entry."""
+    maps = {
+        name: (parse_map(before[name]), parse_map(after[name]))
+        for name in after
+        if name not in (CRT_LIST_FILE, BACKENDS_FILE)
+    }
+    for name, (had, wanted) in maps.items():
+        for key, value in wanted.items():
+            if had.get(key) != value:
+                yield f"{'set' if key in had else 'add'} map {name} {_escape_key(key)} {value}"
+    for name, (had, wanted) in maps.items():
+        yield from (f"del map {name} {_escape_key(key)}" for key in had if key not in wanted)
+
+
+def parse_map(data: bytes) -> dict[str, str]:
+    """Parse a map file into its keys and values."""
+    return {key: value for key, _, value in (line.partition(" ") for line in data.decode().splitlines())}
+
+
+def _escape_key(key: str) -> str:
+    """Escape semicolons, which would start a new command."""
+    return key.replace(";", r"\;")

@@ -1,0 +1,85 @@
+"""Defines the inputs of the proxy's configuration. Tasks are excluded, because they change without a reload."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator
+from functools import cached_property
+
+import msgspec
+
+from common.model import Certificate, WebRoute
+from common.protocol.wire import WebSettings
+from worker.proxy.sites import Site
+
+
+class ProxyInputs(msgspec.Struct, frozen=True, kw_only=True):
+    """Holds the proxy settings and certificates sent by the managers.
+
+    `certificates` is keyed by secret ID, or by certificate ID for those that the cluster obtained.
+    """
+
+    settings: WebSettings = WebSettings()
+    certificates: dict[str, Certificate] = {}
+
+
+class ProxyPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
+    """Holds everything needed to render the configuration.
+
+    * `servers` lists the server slot names of each site (worker/proxy/slots.py).
+    * `spare` holds the backends reserved for future routes.
+    * `sources` are this host's source addresses for connections to tasks.
+    * `plain` and `secure` are the numbers of HTTP and TLS listening sockets.
+    * `logged` enables the access log.
+    """
+
+    sites: tuple[Site, ...]
+    servers: dict[str, list[str]] = {}
+    spare: tuple[Site, ...] = ()
+    sources: tuple[str, ...] = ()
+    settings: WebSettings = WebSettings()
+    plain: int = 0
+    secure: int = 0
+    logged: bool = False
+
+    @property
+    def http_sites(self) -> Iterator[Site]:
+        return (site for site in self.sites if site.address.tls != "passthrough")
+
+    @cached_property
+    def userlists(self) -> dict[str, bytes]:
+        """Return the NAME:HASH lines of each user list by ID, combining users from secrets with those defined inline in routes."""
+        known, own = self.settings.accounts, [site.address for site in self.sites if site.address.users]
+        complete = (address for address in own if not address.accounts or address.accounts in known)
+        return known | {
+            userlist_id(address): b"\n".join((known.get(address.accounts, b""), *map(str.encode, address.users)))
+            for address in complete
+        }
+
+    @property
+    def passthrough_sites(self) -> Iterator[Site]:
+        return (site for site in self.sites if site.address.tls == "passthrough")
+
+
+def userlist_id(address: WebRoute) -> str:
+    """Return the ID of the route's basic auth user list, or "" if it requires no authentication."""
+    if not address.users:
+        return address.accounts
+    return hashlib.sha256("\n".join((address.accounts, *address.users)).encode()).hexdigest()[:16]
+
+
+def tls_hostnames(sites: tuple[Site, ...]) -> dict[str, WebRoute]:
+    """Return the hostnames for which the proxy terminates TLS, each with the route that selects its certificate."""
+    found: dict[str, WebRoute] = {}
+    for site in sites:
+        if site.address.tls in ("", "both"):
+            for host in (site.address.host, *site.address.also):
+                if host not in found or (site.address.certificate and not found[host].certificate):
+                    found[host] = site.address
+    return found
+
+
+def is_localhost_only(sites: tuple[Site, ...]) -> bool:
+    """Return whether every hostname is `localhost` or one of its subdomains."""
+    hosts = {host for site in sites for host in (site.address.host, *site.address.also)}
+    return all(host == "localhost" or host.endswith(".localhost") for host in hosts)

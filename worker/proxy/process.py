@@ -1,0 +1,249 @@
+"""Manages HAProxy processes: their tmpfs directory, startup, and the handover from one process to the next.
+
+HAProxy runs in its own session, so it survives the daemon. It reads its files as root, then drops privileges and chroots into an
+otherwise empty directory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import resource
+import shutil
+import signal
+import socket
+import subprocess
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+
+from common.errors import Unavailable
+from common.fs.durable import ensure_private_dir
+from worker.host.host import memory_bytes
+from worker.proxy.configuration import CHROOT_DIR, CONFIG_FILE, INTERNAL_SOCKETS
+from worker.proxy.runtime_api import RESPONSE_TIMEOUT, HAProxyClient
+from worker.runtime.process import on_process_exit
+from worker.runtime.syscalls import MNT_DETACH, MS_NODEV, MS_NOEXEC, MS_NOSUID, mount, unmount
+
+PROGRAM = "haproxy"
+START_TIMEOUT = 120.0  # seconds; loading a thousand certificates is slow
+_POLL_INTERVAL = 0.005
+_PENDING_SOCKET = "next.sock"
+_OUTPUT_BUFFER_SIZE = 1 << 20  # bytes
+_NOBODY_UID = 65534
+_BASE_DRAINING_LIMIT = 8  # the limit is at least this, or one per 128 MiB of RAM; each takes 10 MB
+_MEMORY_PER_DRAINING_PROCESS = 128 << 20
+_MAX_CONNECTIONS, _SPARE_DESCRIPTORS = 20_000, 400  # spare descriptors are not used for connections
+
+
+class HAProxyProcesses:
+    """Tracks the active HAProxy process (`pid`) and the `draining` ones that still have connections.
+
+    `ended` is called if the active process exits unexpectedly. Each process's runtime API socket is named after its PID.
+    """
+
+    def __init__(self, folder: Path, ended: Callable[[], None]) -> None:
+        self._directory = folder
+        self._on_exit = ended
+        self._children: dict[int, subprocess.Popen[bytes]] = {}
+        self.pid = 0
+        self.draining: list[int] = []
+
+    async def adopt(self) -> None:
+        """Adopt the processes that a previous daemon started."""
+        if self.running_pids:
+            return
+        for path in sorted(self._directory.glob("[0-9]*.sock"), key=lambda path: path.stat().st_ctime):
+            try:
+                process = await HAProxyClient(path).get_pid()
+            except Unavailable:  # a draining process has closed its socket
+                if not self._is_our_haproxy(process := int(path.stem)):
+                    path.unlink()
+                    continue
+                self.draining.append(process)
+                _send_signal(process, signal.SIGUSR1)  # in case it was only slow to respond
+            else:
+                self.stop()  # the daemon may have been killed during a handover
+                self.pid = process
+            self._watch_exit(process)
+
+    def _is_our_haproxy(self, process: int) -> bool:
+        """Return whether the PID is still an HAProxy in this chroot and has not been reused."""
+        try:
+            return (self._directory / CHROOT_DIR).samefile(f"/proc/{process}/root")
+        except OSError:
+            return False
+
+    @property
+    def running_pids(self) -> list[int]:
+        return [*self.draining, *filter(None, [self.pid])]
+
+    @property
+    def is_outdated(self) -> bool:
+        """Return whether the HAProxy binary was replaced after the active process started."""
+        try:
+            return os.readlink(f"/proc/{self.pid}/exe").endswith(" (deleted)")
+        except OSError:
+            return True
+
+    def runtime_api(self, process: int) -> HAProxyClient:
+        return HAProxyClient(self._directory / f"{process}.sock")
+
+    def read_file(self, name: str) -> bytes:
+        """Return a file from HAProxy's directory, or b"" if it does not exist."""
+        with suppress(OSError):
+            return (self._directory / name).read_bytes()
+        return b""
+
+    def write_files(self, files: Mapping[str, bytes]) -> None:
+        """Write files to HAProxy's directory, a tmpfs that only root can read."""
+        ensure_private_dir(self._directory)
+        if not os.path.ismount(self._directory):
+            mount("tmpfs", str(self._directory), "tmpfs", MS_NOSUID | MS_NODEV | MS_NOEXEC, "mode=0700")
+            (self._directory / CHROOT_DIR).mkdir(mode=0o755)
+        for name, data in files.items():
+            path = self._directory / name
+            if self.read_file(name) != data or not path.exists():
+                path.parent.mkdir(exist_ok=True, mode=0o700)
+                path.write_bytes(data)
+
+    async def start(self, descriptors: Mapping[str, int]) -> None:
+        """Start a process with the current files and drain the previous one.
+
+        On failure, raise Unavailable and leave the previous one active.
+        """
+        with ExitStack() as stack:
+            made = {"ADMIN": self._listen_unix(_PENDING_SOCKET)}
+            made |= {
+                name: self._listen_unix(f"{CHROOT_DIR}/{_PENDING_SOCKET}-{path}", _NOBODY_UID)
+                for name, path in INTERNAL_SOCKETS.items()
+            }
+            numbers = {name: stack.enter_context(one).fileno() for name, one in made.items()}
+            child, talk = self._spawn({**descriptors, **numbers})
+        if not self.pid:
+            self._switch_internal_sockets()
+        with closing(await _StartupOutput.capture(talk)) as said:
+            try:
+                async with asyncio.timeout(START_TIMEOUT):
+                    await HAProxyClient(self._directory / _PENDING_SOCKET).get_pid(None)
+            except (Unavailable, TimeoutError):
+                child.kill()
+                child.wait()
+                raise Unavailable(await said.first_alert()) from None
+        (self._directory / _PENDING_SOCKET).rename(self._directory / f"{child.pid}.sock")
+        if before := self.pid:
+            self._switch_internal_sockets()
+        self.stop()
+        self.pid, self._children[child.pid] = child.pid, child
+        self._watch_exit(child.pid)
+        if before:
+            await self._wait_until_not_accepting(before)
+
+    async def _wait_until_not_accepting(self, process: int) -> None:
+        """Wait until the old process has closed its sockets. Until then it accepts connections, but lacks the new certificates."""
+        with suppress(Unavailable, TimeoutError):
+            async with asyncio.timeout(RESPONSE_TIMEOUT):
+                while await self.runtime_api(process).get_pid():  # noqa: ASYNC110 (it tells nobody)
+                    await asyncio.sleep(_POLL_INTERVAL)
+
+    def _switch_internal_sockets(self) -> None:
+        """Point the internal sockets at the new process, which then handles forward-auth requests and late requests from
+        draining processes.
+        """
+        for path in INTERNAL_SOCKETS.values():
+            (self._directory / CHROOT_DIR / f"{_PENDING_SOCKET}-{path}").rename(self._directory / CHROOT_DIR / path)
+
+    def stop(self) -> None:
+        """Make the active process stop accepting and exit after its last connection.
+
+        Terminate the oldest draining ones above the limit.
+        """
+        if self.pid:
+            self.draining.append(self.pid)
+            _send_signal(self.pid, signal.SIGUSR1)
+        for process in self.draining[: -max(_BASE_DRAINING_LIMIT, memory_bytes() // _MEMORY_PER_DRAINING_PROCESS)]:
+            _send_signal(process, signal.SIGTERM)
+        self.pid = 0
+
+    def remove(self) -> None:
+        """Stop the active process and delete HAProxy's directory."""
+        self.stop()
+        while os.path.ismount(self._directory):
+            unmount(str(self._directory), MNT_DETACH)
+        shutil.rmtree(self._directory, ignore_errors=True)
+
+    def _watch_exit(self, process: int) -> None:
+        def handle_exit() -> None:
+            if child := self._children.pop(process, None):
+                child.wait()
+            (self._directory / f"{process}.sock").unlink(missing_ok=True)
+            if process in self.draining:
+                self.draining.remove(process)
+            if self.pid == process:
+                self.pid = 0
+                self._on_exit()
+
+        on_process_exit(process, handle_exit)
+
+    def _spawn(self, descriptors: Mapping[str, int]) -> tuple[subprocess.Popen[bytes], int]:
+        """Start HAProxy and return the process and the read end of its output pipe."""
+        _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
+        most = (
+            _MAX_CONNECTIONS
+            if files == resource.RLIM_INFINITY
+            else max(100, min(_MAX_CONNECTIONS, (files - _SPARE_DESCRIPTORS) // 2))
+        )
+        variables = {name: str(number) for name, number in descriptors.items()}
+        reading, writing = os.pipe()
+        try:
+            child = subprocess.Popen(
+                [PROGRAM, "-db", "-f", str(self._directory / CONFIG_FILE)],
+                cwd=self._directory,
+                env={"PATH": os.environ.get("PATH", os.defpath), "CONNECTIONS": str(most), **variables},
+                pass_fds=[*descriptors.values()],
+                stdin=subprocess.DEVNULL,
+                stdout=writing,
+                stderr=writing,
+                start_new_session=True,
+            )
+        finally:
+            os.close(writing)
+        return child, reading
+
+    def _listen_unix(self, name: str, user: int = 0) -> socket.socket:
+        path = self._directory / name
+        path.unlink(missing_ok=True)
+        made = socket.socket(socket.AF_UNIX)
+        made.bind(str(path))
+        path.chmod(0o600)
+        os.chown(path, user, user)
+        made.listen(64)
+        return made
+
+
+def _send_signal(process: int, number: signal.Signals) -> None:
+    with suppress(ProcessLookupError):
+        os.kill(process, number)
+
+
+class _StartupOutput:
+    """Captures a process's output during startup. Later output is discarded."""
+
+    def __init__(self, reader: asyncio.StreamReader, transport: asyncio.ReadTransport) -> None:
+        self._reader = reader
+        self._transport = transport
+
+    @classmethod
+    async def capture(cls, descriptor: int) -> _StartupOutput:
+        reader = asyncio.StreamReader(limit=_OUTPUT_BUFFER_SIZE)
+        pipe = os.fdopen(descriptor, "rb")
+        connecting = asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), pipe)
+        return cls(reader, (await connecting)[0])
+
+    async def first_alert(self) -> str:
+        """Wait for the process to exit and return its first ALERT message."""
+        lines = (await self._reader.read()).decode(errors="replace").splitlines()
+        return next((line.partition(" : ")[2] for line in lines if "[ALERT]" in line), "HAProxy does not start")
+
+    def close(self) -> None:
+        self._transport.close()

@@ -1,0 +1,101 @@
+"""Implements a client for HAProxy's runtime API, which applies changes without a reload (management guide, section 9.3)."""
+
+from __future__ import annotations
+
+import asyncio
+import csv
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from common.errors import Unavailable
+from worker.proxy.configuration import CRT_LIST_FILE
+from worker.proxy.slots import FREE_SLOT, ServerSlot, ServerSlots
+
+RESPONSE_TIMEOUT = 5.0  # seconds
+BACKEND_STATS, SERVER_STATS = 2, 4  # object types for "show stat"
+_MAX_LINE_LENGTH = 8192  # bytes; HAProxy accepts 16 kB
+_SUCCESS_MESSAGES = (
+    *("IP changed", "no need to change", "port changed", "nothing changed"),
+    *("New server registered", "Already exists a server with the same name"),
+)
+_MAINTENANCE = 1  # srv_admin_state flag for servers disabled through this API
+
+
+class HAProxyClient:
+    """Sends commands to the runtime API at `socket`. Methods raise Unavailable if HAProxy does not respond as expected."""
+
+    def __init__(self, socket: Path) -> None:
+        self._socket = socket
+
+    async def run_commands(self, commands: Iterable[str]) -> list[str]:
+        """Run the commands and return HAProxy's error messages for those that it rejected."""
+        said = [
+            line.strip() for command in _batch_commands(commands) for line in (await self.request(command)).splitlines()
+        ]
+        return [line for line in said if line and not line.startswith(_SUCCESS_MESSAGES)]
+
+    async def get_pid(self, limit: float | None = RESPONSE_TIMEOUT) -> int:
+        """Return HAProxy's PID. If `limit` is None, wait until it is ready to serve."""
+        lines = (await self.request("show info", limit)).splitlines()
+        said = dict(line.split(": ", 1) for line in lines if ": " in line)
+        if "Pid" not in said:
+            raise Unavailable("HAProxy has ended")
+        return int(said["Pid"])
+
+    async def get_servers(self) -> ServerSlots:
+        """Return the current state of all server slots."""
+        said = await self.request("show servers state")
+        rows = [line.split() for line in said.splitlines() if line.count(" ") > 18 and not line.startswith("#")]
+        return {(row[1], row[3]): _parse_server(row) for row in rows if "." in row[3]}
+
+    async def get_counters(self, of: int = SERVER_STATS) -> list[dict[str, str]]:
+        """Return the counters of each server or backend, named as in the management guide, section 9.1."""
+        said = await self.request(f"show stat -1 {of} -1")
+        return [*csv.DictReader(said.removeprefix("# ").strip().splitlines())]
+
+    async def set_certificate(self, certificate: str, pem: bytes, host: str = "") -> None:
+        """Load `pem` under the file name `certificate`. Pass `host` if the certificate is new and must be added to the crt-list."""
+        new, listed = "", ""
+        if host:
+            new, listed = (
+                f"new ssl cert {certificate};",
+                f";add ssl crt-list {CRT_LIST_FILE} <<\n{certificate} {host}\n",
+            )
+        await self.request(f"{new}set ssl cert {certificate} <<\n{pem.decode().strip()}\n")
+        said = await self.request(f"commit ssl cert {certificate}{listed}")
+        if said.count("Success") <= bool(host):
+            raise Unavailable(f"HAProxy refuses {certificate}: {' '.join(said.split())}")
+
+    async def remove_certificate(self, certificate: str) -> None:
+        await self.request(f"del ssl crt-list {CRT_LIST_FILE} {certificate};del ssl cert {certificate}")
+
+    async def request(self, command: str, limit: float | None = RESPONSE_TIMEOUT) -> str:
+        try:
+            async with asyncio.timeout(limit):
+                reader, writer = await asyncio.open_unix_connection(self._socket)
+                try:
+                    writer.write(f"{command}\n".encode())
+                    return (await reader.read()).decode(errors="replace")
+                finally:
+                    writer.close()
+        except (OSError, TimeoutError) as error:
+            raise Unavailable(f"HAProxy does not answer: {str(error) or 'it takes too long'}") from None
+
+
+def _batch_commands(commands: Iterable[str]) -> Iterator[str]:
+    line = ""
+    for command in commands:
+        if len(line) + len(command) > _MAX_LINE_LENGTH:
+            yield line
+            line = ""
+        line += f"{';' if line else ''}{command}"
+    if line:
+        yield line
+
+
+def _parse_server(row: list[str]) -> ServerSlot:
+    """Parse a row of "show servers state". The management guide lists the columns."""
+    address, state, weight, port = row[4], int(row[6]), int(row[7]), row[18]
+    if state & _MAINTENANCE or port == "1":
+        return FREE_SLOT
+    return ServerSlot(f"[{address}]:{port}" if ":" in address else f"{address}:{port}", weight)

@@ -1,0 +1,67 @@
+"""Assigns HAProxy backends to routes. It performs no I/O.
+
+HAProxy can add hostnames, servers and certificates at run time, but not backends. The configuration therefore includes spare
+backends for new routes that have no custom settings.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+
+from msgspec.structs import replace
+
+from common.model import WebRoute
+from worker.proxy.sites import ServicePool, Site
+
+MIN_SPARE_BACKENDS = 32
+_SPARE_NAME_PATTERN = re.compile(r"spare\.(\d+)")
+DEFAULT_SITE = Site("any", (ServicePool("", WebRoute()),))
+
+
+def has_default_settings(address: WebRoute) -> bool:
+    """Return whether the route has no custom settings and can therefore use a spare backend."""
+    return (
+        replace(address, host="", path="", port=0, certificate="", exact=False, weight=0, also=[])
+        == DEFAULT_SITE.address
+    )
+
+
+class BackendAllocator:
+    """Assigns backend names.
+
+    A route keeps its backend, and a spare is never reused, because draining processes still have its old tasks.
+    """
+
+    def __init__(self, known: Mapping[str, str]) -> None:
+        """Start from `known`, the existing backend of each route. If it is empty, the first routes get backends named after them."""
+        self._backend_by_route = {**known}
+        self._next_spare = 1 + max(
+            (int(found[1]) for found in map(_SPARE_NAME_PATTERN.fullmatch, known.values()) if found), default=-1
+        )
+
+    def assign(self, sites: Iterable[Site], *, forget: bool = True) -> tuple[Site, ...]:
+        """Return the sites with their backend names. If `forget` is set, drop the assignments of all other routes."""
+        first = not self._backend_by_route
+        found = {
+            site.address.host_path: self._backend_by_route.get(site.address.host_path)
+            or self._allocate_name(site, first)
+            for site in sites
+        }
+        self._backend_by_route = found if forget else {**self._backend_by_route, **found}
+        return tuple(Site(found[site.address.host_path], site.pools) for site in sites)
+
+    def _allocate_name(self, site: Site, first: bool) -> str:
+        if first:
+            return site.name
+        self._next_spare += 1
+        return _spare_name(self._next_spare - 1)
+
+    def spare_sites(self) -> tuple[Site, ...]:
+        """Return one spare backend per current route, and at least `MIN_SPARE_BACKENDS`."""
+        count = max(MIN_SPARE_BACKENDS, len(self._backend_by_route))
+        return tuple(Site(_spare_name(self._next_spare + number), DEFAULT_SITE.pools) for number in range(count))
+
+
+def _spare_name(number: int) -> str:
+    return f"spare.{number}"

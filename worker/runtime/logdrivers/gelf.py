@@ -1,0 +1,92 @@
+"""Implements GELF, Graylog's format: JSON over TCP, or compressed and chunked over UDP."""
+
+from __future__ import annotations
+
+import gzip
+import os
+import zlib
+from collections.abc import Iterator, Mapping, Sequence
+
+import msgspec
+
+from common.errors import InvalidArgument
+from worker.runtime.base import LogLine
+from worker.runtime.logdrivers.base import SEVERITIES, LogSource, int_option, line_text, split_long_lines
+from worker.runtime.logdrivers.connection import LogServerConnection, parse_address
+
+OPTIONS = (
+    "gelf-address",
+    "gelf-compression-type",
+    "gelf-compression-level",
+    "gelf-tcp-max-reconnect",
+    "gelf-tcp-reconnect-delay",
+)
+_CHUNK_SIZE, _MAX_CHUNKS = 1420, 128  # bytes that avoid IP fragmentation; GELF's limit per message
+
+
+class GelfDriver:
+    """Sends lines in GELF. Raises InvalidArgument for invalid options."""
+
+    def __init__(self, origin: LogSource, options: Mapping[str, str]) -> None:
+        if not options.get("gelf-address"):
+            raise InvalidArgument("gelf: gelf-address is a required parameter: udp://host:port or tcp://host:port")
+        self._connection = LogServerConnection(parse_address(options["gelf-address"], ("udp", "tcp"), 12201))
+        self._compression = options.get("gelf-compression-type") or "gzip"
+        if self._compression not in ("gzip", "zlib", "none"):
+            raise InvalidArgument(f"gelf: invalid compression type {self._compression!r}: use gzip, zlib or none")
+        self._compression_level = int_option(options, "gelf-compression-level", 1)
+        if not -1 <= self._compression_level <= 9:
+            raise InvalidArgument(f"gelf: invalid compression level {self._compression_level}: it is from -1 to 9")
+        self._fields = {
+            **{f"_{name}": value for name, value in origin.details.items()},
+            "version": "1.1",
+            "host": origin.hostname,
+            "_container_id": origin.id,
+            "_container_name": origin.name,
+            "_image_id": origin.image_id,
+            "_image_name": origin.image_name,
+            "_command": origin.command,
+            "_tag": origin.tag,
+            "_created": origin.created,
+        }
+
+    async def open(self) -> None:
+        await self._connection.open()
+
+    async def send(self, lines: Sequence[LogLine]) -> None:
+        for line in split_long_lines(lines) if self._connection.is_datagram else lines:
+            if not line.data.strip():
+                continue  # GELF requires a non-empty message
+            level, moment = SEVERITIES[line.stream], line.nanos / 1e9
+            data = msgspec.json.encode(
+                {**self._fields, "short_message": line_text(line), "timestamp": moment, "level": level}
+            )
+            if self._connection.is_datagram:
+                for piece in split_into_chunks(self._compress(data)):
+                    await self._connection.send(piece)
+            else:
+                await self._connection.send(data + b"\0")
+
+    def close(self) -> None:
+        self._connection.close()
+
+    def _compress(self, data: bytes) -> bytes:
+        if self._compression == "none":
+            return data
+        return (
+            gzip.compress(data, self._compression_level)
+            if self._compression == "gzip"
+            else zlib.compress(data, self._compression_level)
+        )
+
+
+def split_into_chunks(data: bytes) -> Iterator[bytes]:
+    """Split a message into GELF datagrams. One that exceeds the chunk limit is truncated, which makes it unreadable but is harmless."""
+    if len(data) <= _CHUNK_SIZE:
+        yield data
+        return
+    size = _CHUNK_SIZE - 12
+    parts = [data[at : at + size] for at in range(0, len(data), size)][:_MAX_CHUNKS]
+    id = os.urandom(8)
+    for place, part in enumerate(parts):
+        yield b"\x1e\x0f" + id + bytes((place, len(parts))) + part

@@ -1,0 +1,115 @@
+"""Sends lines to syslog in the local, RFC 3164 or RFC 5424 format."""
+
+from __future__ import annotations
+
+import errno
+import os
+import ssl
+import time
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+
+from common.errors import InvalidArgument
+from common.net import tls_trust
+from worker.runtime.base import LogLine
+from worker.runtime.logdrivers.base import SEVERITIES, LogSource, line_text, split_long_lines
+from worker.runtime.logdrivers.connection import LogServerAddress, LogServerConnection, parse_address
+
+OPTIONS = (
+    "syslog-address", "syslog-facility", "syslog-format", "syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key",
+    "syslog-tls-skip-verify",
+)  # fmt: skip
+_SCHEMES = ("udp", "tcp", "tcp+tls", "unix", "unixgram")
+_LOCAL_SOCKETS = ("/dev/log", "/var/run/syslog", "/var/run/log")
+_FACILITIES = (
+    "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp", "", "", "", "",
+    *(f"local{number}" for number in range(8)),
+)  # fmt: skip
+_FORMATS = ("", "rfc3164", "rfc5424", "rfc5424micro")
+
+
+class SyslogDriver:
+    """Sends lines to a syslog server. Raises InvalidArgument for invalid options."""
+
+    def __init__(self, origin: LogSource, options: Mapping[str, str]) -> None:
+        self._source = origin
+        self._format = options.get("syslog-format", "")
+        if self._format not in _FORMATS:
+            raise InvalidArgument(f"Invalid syslog format {self._format!r}: use {', '.join(_FORMATS[1:])}")
+        self._facility = _parse_facility(options.get("syslog-facility") or "daemon")
+        address = options.get("syslog-address", "")
+        self._address = parse_address(address, _SCHEMES, 514) if address else None
+        self._tls = _tls_context(options) if self._address and self._address.scheme == "tcp+tls" else None
+        self._connection: LogServerConnection | None = None
+
+    async def open(self) -> None:
+        address = self._address or LogServerAddress(
+            "unixgram", path=next(filter(os.path.exists, _LOCAL_SOCKETS), _LOCAL_SOCKETS[0])
+        )
+        self._connection = LogServerConnection(address, self._tls)
+        await self._connection.open()
+
+    async def send(self, lines: Sequence[LogLine]) -> None:
+        if self._connection is None:
+            raise ConnectionError("there is no connection to the log server")
+        if self._connection.is_datagram:
+            for line in split_long_lines(lines):
+                await _send_datagram(self._connection, self._format_message(line))
+        else:
+            await self._connection.send(b"".join(self._format_message(line) for line in lines))
+
+    def close(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+
+    def _format_message(self, line: LogLine) -> bytes:
+        priority, origin, pid = self._facility * 8 + SEVERITIES[line.stream], self._source, os.getpid()
+        if self._format.startswith("rfc5424"):
+            moment = datetime.fromtimestamp(line.nanos / 1e9, UTC)
+            stamp = moment.isoformat(timespec="microseconds" if self._format == "rfc5424micro" else "seconds")
+            tag = origin.tag.replace(" ", "_")  # fields are separated by spaces
+            head = f"<{priority}>1 {stamp} {origin.hostname} {tag} {pid} {tag} - "
+        else:
+            stamp = time.strftime("%b %e %H:%M:%S", time.localtime(line.nanos // 1_000_000_000))
+            host = f"{origin.hostname} " if self._format else ""
+            head = f"<{priority}>{stamp} {host}{origin.tag}[{pid}]: "
+        message = f"{head}{line_text(line)}\n".encode()
+        # RFC 5425: messages over TLS are length-prefixed.
+        return b"%d %s" % (len(message), message) if self._tls and self._format.startswith("rfc5424") else message
+
+
+async def _send_datagram(connection: LogServerConnection, message: bytes) -> None:
+    """Send one datagram, halving the message until it fits. A very long tag can make it exceed the system's limit."""
+    while True:
+        try:
+            return await connection.send(message)
+        except OSError as error:
+            if error.errno != errno.EMSGSIZE:
+                raise
+            message = message[: len(message) // 2]
+
+
+def _parse_facility(name: str) -> int:
+    if name in _FACILITIES:
+        return _FACILITIES.index(name)
+    if name.isdecimal() and int(name) < len(_FACILITIES):
+        return int(name)
+    raise InvalidArgument(
+        f"invalid syslog facility {name!r}: it is a name as daemon or local0, or a number from 0 to 23"
+    )
+
+
+def _tls_context(options: Mapping[str, str]) -> ssl.SSLContext:
+    files = [options.get(f"syslog-tls-{name}", "") for name in ("ca-cert", "cert", "key")]
+    try:
+        context = tls_trust.create_client_context(files[0])
+        if files[1]:
+            context.load_cert_chain(files[1], files[2] or None)
+    except OSError as error:  # includes ssl.SSLError
+        named = ", ".join(filter(None, files))
+        missing = next((file for file in files if file and not Path(file).exists()), "")
+        raise InvalidArgument(f"the log driver's certificates cannot be used: {missing or named}: {error}") from None
+    if options.get("syslog-tls-skip-verify"):
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return context

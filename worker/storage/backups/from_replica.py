@@ -1,0 +1,116 @@
+"""Backs up a volume from one of its replicas, so that the replica's node does the work and no writer is frozen.
+
+The primary sends the request to the peer port. It passes only the target's name: restic runs as root with the target's
+environment, so the definition must come from the managers. restic reads only the replica's changed files.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import aiohttp
+import msgspec
+from aiohttp import web
+
+from common.api import http
+from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable, error_from_status
+from common.identity.tls import Peer
+from common.model import Target
+from common.net.error_messages import describe_request_error
+from worker.images.p2p.peers import CONNECT_TIMEOUT, PeerClient
+from worker.images.p2p.server import PeerRoute
+from worker.storage.backups.operations import BackupOperations, ProgressMessages
+from worker.storage.replication.replicator import VolumeReplicator
+
+REPLICA_BACKUP_PATH = "/shoal/v1/copies/{name}/backup"
+MAX_REPLICA_AGE = timedelta(minutes=5)
+# restic reports progress continuously
+_IDLE_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT, sock_read=60.0)
+
+
+class ReplicaBackupRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """Requests a backup to the named `target` with snapshot tag `tag`.
+
+    `since` is the oldest acceptable replica time, on the primary's clock.
+    """
+
+    target: str
+    tag: str
+    since: datetime
+
+
+class ReplicaBackups:
+    def __init__(self, backups: BackupOperations, copies: VolumeReplicator, peers: PeerClient) -> None:
+        self._backups = backups
+        self._replicator = copies
+        self._peers = peers
+
+    # -- on the primary
+
+    async def back_up(self, name: str, target: Target, tag: str) -> ProgressMessages:
+        """Back up from the first replica that succeeds. Raises ShoalError if none does."""
+        error: ShoalError = Unavailable(f"no other node has a copy of volume {name}")
+        for node_id, address in self._replicator.consistent_replicas(name):
+            try:
+                async with (
+                    self._replicator.pin_replica(name, node_id),
+                    self._peers.use(),
+                    aclosing(self._request_backup(name, address, target, tag)) as messages,
+                ):
+                    async for message in messages:
+                        yield message
+                return
+            except (aiohttp.ClientError, OSError, ShoalError) as failure:
+                error = Unavailable(f"the copy on node {node_id} was not saved: {describe_request_error(failure)}")
+        raise error
+
+    async def _request_backup(self, name: str, address: str, target: Target, tag: str) -> ProgressMessages:
+        body = msgspec.json.encode(
+            ReplicaBackupRequest(target=target.name, tag=tag, since=datetime.now(UTC) - MAX_REPLICA_AGE)
+        )
+        path, last = REPLICA_BACKUP_PATH.format(name=name), dict[str, Any]()
+        async with self._peers.checked_request("POST", address, path, data=body, timeout=_IDLE_TIMEOUT) as answer:
+            async for line in answer.content:
+                last = msgspec.json.decode(line, type=dict[str, Any])
+                if "error" in last:
+                    raise error_from_status(last["status"], last["error"])
+                yield last
+        if "aux" not in last:
+            raise Unavailable("its answer was cut short")
+
+    # -- on the replica node
+
+    def route(self) -> PeerRoute:
+        return PeerRoute("POST", REPLICA_BACKUP_PATH, self._handle_request)
+
+    async def _handle_request(self, request: web.Request, peer: Peer) -> web.StreamResponse:
+        name = request.match_info["name"]
+        self._replicator.require_primary(name, peer.node_id)
+        try:
+            asked = msgspec.json.decode(await request.read(), type=ReplicaBackupRequest)
+        except msgspec.MsgspecError as error:
+            raise InvalidArgument(f"what is to be saved cannot be read: {error}") from None
+        return await http.stream_response(request, self._stream_backup(name, asked, peer.node_id), whole=True)
+
+    def _assigned_target(self, name: str) -> Target:
+        """Return a target that the managers assigned to this node. Raises NotFound."""
+        if name not in self._backups.targets.assigned:
+            raise NotFound(f"the managers have not told this node of target {name}", ("target", name))
+        return self._backups.targets.find(name)
+
+    async def _stream_backup(self, name: str, asked: ReplicaBackupRequest, home: str) -> AsyncGenerator[bytes, None]:
+        """Run the backup and yield JSON lines; an error is the last line. The snapshot's host is the primary, `home`, not this node."""
+        try:
+            async with self._replicator.replica_readers.open(name, asked.since) as folder:
+                options = "--host", home, "--tag", asked.tag
+                async with aclosing(
+                    self._backups.back_up_directory(name, folder, self._assigned_target(asked.target), *options)
+                ) as messages:
+                    async for message in messages:
+                        yield msgspec.json.encode(message) + b"\n"
+        except (ShoalError, OSError) as error:
+            status = error.status if isinstance(error, ShoalError) else ShoalError.status
+            yield msgspec.json.encode({"status": status, "error": str(error)}) + b"\n"

@@ -1,0 +1,393 @@
+"""Implements the backup operations: back up, list, restore and check.
+
+Long operations yield progress messages in the format of `docker pull`. Snapshots use the path /volumes/NAME and the node ID as
+their host name, in a standard repository, so restic alone can list and restore them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
+from contextlib import aclosing, nullcontext
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgspec
+import structlog
+from msgspec.structs import replace
+
+from common.api.timestamps import parse_datetime
+from common.errors import Conflict, Forbidden, NotFound, ShoalError
+from common.masking import mask_credentials
+from common.model import Target
+from worker.host.locks import KeyedLocks
+from worker.host.node import Engine
+from worker.storage.backups import retention
+from worker.storage.backups.inside import VOLUMES_ROOT
+from worker.storage.backups.restic import Restic
+from worker.storage.backups.restic_proxy import describe_node_errors as told_of
+from worker.storage.backups.series import assign_series, format_series_tag, parse_series_tag
+from worker.storage.backups.staging import BackupHooks, stage_volume
+from worker.storage.backups.subprocesses import require_tools
+from worker.storage.backups.targets import TargetStore, generate_repository_key
+from worker.storage.replication.quiesce import release_volume
+from worker.volumes.base import FIRST_CREATED, first_creation_time
+
+log = structlog.get_logger()
+ProgressMessages = AsyncGenerator[dict[str, Any], None]
+_NEW_KEY_NOTICE = """The repository at {place} has a new key:
+
+    {key}
+
+Keep it in another place than this node: without it, nobody can read the backups.
+
+"""
+CLUSTER_TAG_PREFIX = "cluster-"  # marks scheduled backups
+RECREATION_WARNING_PERIOD = timedelta(days=7)  # after this, restore defaults to the backups of a recreated volume
+TargetRef = str | Target  # a user-supplied name or URL, or a target from a manager or peer
+
+
+class BackupSnapshot(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    """Describes one backup.
+
+    `node` is the ID of the node that made it. Snapshots with the same cluster tag share an origin across failovers.
+    """
+
+    id: str = msgspec.field(name="ID")
+    volume: str
+    node: str
+    time: datetime
+    tags: list[str] = []
+
+    @property
+    def origin(self) -> str:
+        return next((tag for tag in self.tags if tag.startswith(CLUSTER_TAG_PREFIX)), self.node)
+
+
+class BackupProgress(NamedTuple):
+    """Tracks a backup in progress. `percent` is rounded down to a multiple of 10."""
+
+    since: datetime
+    percent: int = 0
+
+    def updated_from(self, message: Mapping[str, Any]) -> BackupProgress:
+        detail = message.get("progressDetail")
+        return self._replace(percent=detail["current"] * 10 // detail["total"] * 10) if detail else self
+
+
+class _ResticSnapshot(msgspec.Struct, frozen=True):
+    """Holds a snapshot as listed by `restic snapshots --json`."""
+
+    id: str
+    time: datetime
+    hostname: str = ""
+    paths: list[str] = []
+    tags: list[str] | None = None
+
+
+class BackupOperations:
+    def __init__(self, engine: Engine, node: Callable[[], str], cluster: Callable[[], str]) -> None:
+        """Take `node` and `cluster` as callables, because both IDs change when the node joins another cluster."""
+        self._engine = engine
+        self._node_id = node
+        self._cluster_id = cluster
+        self._init_locks = KeyedLocks()
+        self.in_progress: Mapping[str, BackupProgress] = {}  # by volume
+        self.on_change: Callable[[], None] = lambda: None  # called when `in_progress` changes
+        self.back_up_from_replica: Callable[[str, Target, str], ProgressMessages] | None = None
+        self.backup_hooks: BackupHooks = lambda name: nullcontext(True)
+        self.targets = TargetStore(engine.settings.root / "backups")
+
+    async def back_up(self, name: str, place: TargetRef, key: str = "", tag: str = "") -> ProgressMessages:
+        """Back up a volume.
+
+        The final message's `aux` holds the snapshot ID, the volume's Size and the bytes Added to the repository.
+
+        Scheduled backups pass a `tag`, and may be taken from a replica on another node.
+        """
+        target = mask_credentials(place if isinstance(place, str) else place.name)
+        self._engine.events.publish("volume", "backup_start", name, {"target": target})
+        self._set_progress(name, now := BackupProgress(datetime.now(UTC)))
+        try:
+            async with aclosing(self._back_up(name, place, key, tag)) as messages:
+                async for message in messages:
+                    self._set_progress(name, now := now.updated_from(message))
+                    if made := message.get("aux"):
+                        told = {"target": target, "snapshot": made["ID"], "size": str(made["Size"])}
+                        self._engine.events.publish("volume", "backup", name, told)
+                    yield message
+        except ShoalError as error:
+            self._engine.events.publish("volume", "backup_failed", name, {"error": error.message})
+            raise
+        finally:
+            self._set_progress(name, None)
+
+    def _set_progress(self, name: str, running: BackupProgress | None) -> None:
+        if self.in_progress.get(name) != running:
+            others = {volume: one for volume, one in self.in_progress.items() if volume != name}
+            self.in_progress = {**others, name: running} if running else others
+            self.on_change()
+
+    async def _back_up(self, name: str, place: TargetRef, key: str, tag: str) -> ProgressMessages:
+        require_tools("restic", "rsync")
+        volume = self._engine.volumes.get(name)
+        if tag:  # restic splits the value at commas, so nodes of the previous release also write both tags
+            tag = f"{tag},{format_series_tag(first_creation_time(volume))}"
+        found = self._resolve_target(place)
+        async with self._init_locks[found.repository]:
+            target, made = await self._open_or_init(found, key)
+        if made:
+            yield {"stream": _NEW_KEY_NOTICE.format(place=target.location, key=target.key)}
+        if tag and self.back_up_from_replica:
+            try:
+                async with aclosing(self.back_up_from_replica(name, target, tag)) as messages:
+                    async for message in messages:
+                        yield message
+                return
+            except ShoalError as error:
+                log.info("a volume is saved where it is", volume=name, reason=error.message)
+        yield _progress_message(name, "Copying")
+        async with stage_volume(self._engine, name, self.backup_hooks) as copy:
+            if copy.held:
+                who = "1 container" if copy.held == 1 else f"{copy.held} containers"
+                yield _progress_message(name, f"Copied, {who} stood still for {copy.seconds:.1f} s")
+            # Staged files are new, so their inodes and ctimes are meaningless. --force makes restic read them all; it still
+            # uploads only new data.
+            options = "--force", *(("--tag", tag) if tag else ())
+            async with aclosing(self.back_up_directory(name, copy.folder, target, *options)) as messages:
+                async for message in messages:
+                    yield message
+
+    async def back_up_directory(self, name: str, folder: Path, target: Target, *options: str) -> ProgressMessages:
+        """Save `folder`, which must not change during the call, as a new snapshot of the volume.
+
+        `options` are passed to `restic backup`.
+        """
+        restic, done = self._restic(target), dict[str, Any]()
+        arguments = "backup", *options, f"{VOLUMES_ROOT}/{name}"
+        async with aclosing(restic.stream_json(*arguments, name=name, folder=folder)) as documents:
+            async for document in documents:
+                if document["message_type"] == "status":
+                    yield _progress_message(
+                        name, "Saving", document.get("bytes_done", 0), document.get("total_bytes", 0)
+                    )
+                elif document["message_type"] == "summary":
+                    done = document
+        snapshot, size = done.get("snapshot_id", ""), done.get("total_bytes_processed", 0)
+        yield _progress_message(name, "Saved")
+        if restic.failed_nodes:
+            yield {
+                "status": f"Not on all nodes of the target yet, the others pass it on later: {told_of(restic.failed_nodes)}"
+            }
+        yield {"status": f"Volume {name} is saved as snapshot {snapshot[:8]}"}
+        yield {"aux": {"ID": snapshot, "Size": size, "Added": done.get("data_added", 0)}}
+
+    async def ensure_repository(self, target: Target) -> None:
+        """Initialize the repository if it does not exist. Raises ShoalError if this node cannot use it."""
+        require_tools("restic")
+        async with self._init_locks[target.repository]:
+            await self._open_or_init(target, "")
+
+    @property
+    def cluster_tag(self) -> str:
+        return f"{CLUSTER_TAG_PREFIX}{self._cluster_id()}"
+
+    def _resolve_target(self, place: TargetRef) -> Target:
+        return self.targets.find(place) if isinstance(place, str) else self.targets.resolve_cluster_target(place)
+
+    async def _open_or_init(self, target: Target, key: str) -> tuple[Target, bool]:
+        """Open or initialize the repository. Return the target, and whether a generated key must be shown to the user.
+
+        The key of a named target was already shown by `target add`. A repository that existed before is never recreated.
+        """
+        wanted = replace(target, key=key or target.key or generate_repository_key())
+        try:
+            await self._verify_repository(wanted, known=bool(key or target.key))
+        except NotFound as error:
+            if target.begun:
+                raise NotFound(
+                    f"{error.message}. There was one before: is its disk mounted? To begin anew, use `shoal volume target rm {target.name}`"
+                ) from None
+            self.targets.save(wanted)  # before init: a repository is unreadable if its key is lost
+            await self._restic(wanted).run("init")
+            return self._mark_initialized(wanted), not key and target.name == target.repository
+        return self._mark_initialized(wanted), False
+
+    async def _verify_repository(self, target: Target, *, known: bool) -> None:
+        """Raise NotFound if the repository does not exist, or Forbidden if the key is wrong."""
+        try:
+            await self._restic(target).run("cat", "config", "--no-lock")
+        except Forbidden:
+            if known:
+                raise
+            raise Forbidden(
+                f"this node does not know the key of the repository at {target.location}: give it by --key-file"
+            ) from None
+
+    def _mark_initialized(self, target: Target) -> Target:
+        begun = replace(target, begun=True)
+        if not target.begun if target.shared else begun != self.targets.find(target.name):
+            self.targets.save(begun)
+        return begun
+
+    async def _open_existing(self, place: TargetRef, key: str) -> Target:
+        """Resolve a target and verify that its repository exists and its key is correct."""
+        require_tools("restic")
+        target = self._resolve_target(place)
+        wanted = replace(target, key=key or target.key or generate_repository_key())
+        await self._verify_repository(wanted, known=bool(key or target.key))
+        return self._mark_initialized(wanted)
+
+    async def list_snapshots(self, place: TargetRef, volume: str = "", key: str = "") -> Sequence[BackupSnapshot]:
+        """Return the snapshots of all nodes, oldest first."""
+        return await self._list_snapshots(await self._open_existing(place, key), volume)
+
+    async def _list_snapshots(self, target: Target, volume: str) -> Sequence[BackupSnapshot]:
+        found = msgspec.json.decode(
+            await self._restic(target).run("snapshots", "--json", "--no-lock"), type=list[_ResticSnapshot] | None
+        )
+        shown = [
+            BackupSnapshot(
+                id=one.id,
+                volume=path.removeprefix(f"{VOLUMES_ROOT}/"),
+                node=one.hostname,
+                time=one.time,
+                tags=one.tags or [],
+            )
+            for one in found or []
+            for path in one.paths
+            if path.startswith(f"{VOLUMES_ROOT}/") and volume in ("", path.removeprefix(f"{VOLUMES_ROOT}/"))
+        ]
+        return sorted(shown, key=lambda snapshot: snapshot.time)
+
+    async def restore(
+        self,
+        name: str,
+        place: TargetRef,
+        *,
+        to: str = "",
+        at: str = "",
+        node: str = "",
+        key: str = "",
+        set_aside: bool = False,
+    ) -> ProgressMessages:
+        """Restore a snapshot into a new volume, which appears only once it is complete.
+
+        Raises Conflict if a volume with that name exists and is either in use or not to be set aside.
+        """
+        latest = parse_datetime(at) if at else None
+        to = to or name
+        if not set_aside and to in self._engine.volumes.names():
+            raise Conflict(
+                f"a volume named {to} is there already, and a restore writes over nothing: choose another name by --to, or set it aside "
+                "by --set-aside",
+                ("volume", to),
+            )
+        target = await self._open_existing(place, key)
+        own = self._node_id(), self.cluster_tag
+        snapshots = await self._list_snapshots(target, name)
+        snapshot = select_snapshot(snapshots, name, own=own, node=node, latest=latest)
+        labels = {FIRST_CREATED: f"{assign_series(snapshots)[snapshot.id].astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"}
+        yield _progress_message(to, "Restoring")
+        if set_aside:
+            await release_volume(self._engine, to)
+        async with self._engine.volumes.restore_into(to, set_aside=set_aside, labels=labels) as folder:
+            arguments = "restore", "--no-lock", "--target", "/", "--include", f"{VOLUMES_ROOT}/{name}", snapshot.id
+            async with aclosing(self._restic(target).stream_json(*arguments, name=name, folder=folder)) as documents:
+                async for document in documents:
+                    if document["message_type"] == "status":
+                        yield _progress_message(
+                            to, "Restoring", document.get("bytes_restored", 0), document.get("total_bytes", 0)
+                        )
+        yield _progress_message(to, "Restored")
+        yield {"status": f"Volume {to} is as {name} was at {snapshot.time.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"}
+
+    async def check(self, place: TargetRef, *, data: bool = False, key: str = "") -> ProgressMessages:
+        """Check the repository's integrity. With `data`, also read and verify all stored data."""
+        restic = self._restic(await self._open_existing(place, key))
+        async with aclosing(restic.stream_lines("check", *(["--read-data"] if data else []))) as lines:
+            async for line in lines:
+                yield {"stream": f"{line.decode(errors='replace')}\n"}
+
+    async def unlock(self, place: TargetRef) -> None:
+        """Remove stale locks, such as those of killed restic processes. Live locks are kept."""
+        await self._restic(self._resolve_target(place)).run("unlock")
+
+    async def apply_retention(self, name: str, place: TargetRef, keep: Mapping[str, int]) -> None:
+        """Forget the scheduled backups that the policy `keep` does not retain (see common/notation/backups.py).
+
+        Raises Conflict if the repository is locked.
+        """
+        await retention.forget_expired(
+            self._restic(self._resolve_target(place)), f"{VOLUMES_ROOT}/{name}", self.cluster_tag, keep
+        )
+
+    async def prune_if_responsible(self, place: TargetRef) -> None:
+        """Free the space of forgotten snapshots, if this node is responsible for pruning the repository."""
+        target = self._resolve_target(place)
+        if target.places or retention.elect_pruner(await self._list_snapshots(target, "")) == self._node_id():
+            await retention.prune(self._restic(target))
+
+    def _restic(self, target: Target) -> Restic:
+        return Restic(self._engine.settings, self._node_id(), target, self._engine.sharing.peers)
+
+
+def select_snapshot(
+    found: Sequence[BackupSnapshot], name: str, *, own: Collection[str], node: str, latest: datetime | None
+) -> BackupSnapshot:
+    """Select the newest snapshot no later than `latest`, preferring origins in `own`.
+
+    Raises NotFound if none matches, or Conflict if the choice is ambiguous.
+    """
+    fitting = [one for one in found if one.node.startswith(node) and (latest is None or one.time <= latest)]
+    if not fitting:
+        first = f": the first is of {found[0].time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}" if found else ""
+        raise NotFound(f"there is no such snapshot of volume {name}{first}", ("volume", name))
+    known = [one for one in fitting if one.origin in own]
+    nodes = {one.node for one in fitting}
+    if not known and len(nodes) > 1 and len({one.origin for one in fitting}) > 1:
+        raise Conflict(
+            f"several nodes have snapshots of a volume {name}: choose one by --node: {', '.join(sorted(nodes))}"
+        )
+    newest, series = (known or fitting)[-1], assign_series(found)
+    if not node and known and _has_foreign_series(fitting, newest, own, series):
+        reason = "has backups from more than one cluster"
+    elif latest is None and _is_recently_recreated(fitting, newest):
+        reason = "was recreated after some of its backups were taken"
+    else:
+        return newest
+    raise Conflict(
+        f"volume {name} {reason}, so the newest backup may be of an empty volume. Choose one (oldest first): "
+        + _format_choices(fitting, series),
+        ("volume", name),
+    )
+
+
+def _has_foreign_series(
+    snapshots: Sequence[BackupSnapshot], selected: BackupSnapshot, own: Collection[str], series: Mapping[str, datetime]
+) -> bool:
+    """Return whether another cluster has scheduled backups that the selected snapshot does not descend from."""
+    newest = {
+        one.origin: one for one in snapshots if one.origin.startswith(CLUSTER_TAG_PREFIX) and one.origin not in own
+    }
+    return any(series[last.id] != parse_series_tag(selected) for last in newest.values())
+
+
+def _is_recently_recreated(snapshots: Sequence[BackupSnapshot], selected: BackupSnapshot) -> bool:
+    created = parse_series_tag(selected)
+    if created is None or selected.time - created > RECREATION_WARNING_PERIOD:
+        return False
+    return any((parse_series_tag(snapshot) or snapshot.time) < created for snapshot in snapshots)
+
+
+def _format_choices(snapshots: Sequence[BackupSnapshot], series: Mapping[str, datetime]) -> str:
+    """Return the flags that select the newest snapshot of each origin and series. Times are rounded up, as `--at` is an upper bound."""
+    newest = {(snapshot.origin, series[snapshot.id]): snapshot for snapshot in snapshots}
+    return " or ".join(
+        f"--node {snapshot.node} --at {snapshot.time.astimezone(UTC) + timedelta(seconds=1):%Y-%m-%dT%H:%M:%SZ}"
+        for snapshot in sorted(newest.values(), key=lambda snapshot: snapshot.time)
+    )
+
+
+def _progress_message(name: str, status: str, done: int = 0, total: int = 0) -> dict[str, Any]:
+    return {"id": name, "status": status, "progressDetail": {"current": done, "total": total} if total else {}}

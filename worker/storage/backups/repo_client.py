@@ -1,0 +1,68 @@
+"""Accesses the restic repositories that nodes host (worker/storage/backups/repo_store.py) through their peer ports."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager
+
+import aiohttp
+import msgspec
+
+from common.errors import ShoalError, Unavailable
+from common.net.tunnel_api import NodeLocation
+from worker.images.p2p.peers import CONNECT_TIMEOUT, PeerClient
+from worker.storage.backups.repo_store import REPOSITORIES_PATH, RepoFile
+
+REPO_ERRORS = (aiohttp.ClientError, TimeoutError, OSError, ShoalError)
+_RESPONSE_TIMEOUT = 30.0  # seconds for a node to respond or accept the next chunk
+_FILE_WRITE_TIMEOUT = 300.0  # seconds for a node to write a whole file to disk
+_IDLE_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT, sock_read=_RESPONSE_TIMEOUT)
+
+
+class RepoClient:
+    """Accesses a target's repository on the node `place`. Use it inside `peers.use()`. All methods may raise REPO_ERRORS."""
+
+    def __init__(self, peers: PeerClient, place: NodeLocation, target: str) -> None:
+        self.node = place
+        self._peers = peers
+        self._path = f"{REPOSITORIES_PATH}{target}/"
+
+    async def list(self, kind: str) -> list[RepoFile]:
+        async with self.open("GET", f"{kind}/") as answer:
+            try:
+                return msgspec.json.decode(await answer.read(), type=list[RepoFile])
+            except msgspec.MsgspecError as error:
+                raise Unavailable(f"its answer cannot be read: {error}") from None
+
+    def open(
+        self, method: str, file: str, headers: dict[str, str] | None = None
+    ) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
+        return self._request(method, file, headers=headers, timeout=_IDLE_TIMEOUT)
+
+    async def put(self, file: str, size: int, chunks: AsyncIterator[bytes]) -> None:
+        """Upload a file, and return once it is on the node's disk."""
+        async with asyncio.timeout(_RESPONSE_TIMEOUT) as limit:
+            headers = {"Content-Length": str(size)}
+            async with self._request("POST", file, data=_with_chunk_timeout(chunks, limit), headers=headers):
+                pass
+
+    async def remove(self, file: str) -> None:
+        async with self.open("DELETE", file):
+            pass
+
+    def _request(
+        self, method: str, file: str, **options: object
+    ) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
+        return self._peers.checked_request(method, self.node.address, self._path + file, **options)
+
+
+async def _with_chunk_timeout(chunks: AsyncIterator[bytes], limit: asyncio.Timeout) -> AsyncIterator[bytes]:
+    """Yield the chunks with a timeout for each. Time spent waiting for the source does not count against the receiving node."""
+    clock = asyncio.get_running_loop().time
+    limit.reschedule(None)
+    async for chunk in chunks:
+        limit.reschedule(clock() + _RESPONSE_TIMEOUT)
+        yield chunk
+        limit.reschedule(None)
+    limit.reschedule(clock() + _FILE_WRITE_TIMEOUT)

@@ -1,0 +1,216 @@
+"""Hosts restic repositories on this node's disk, and serves them to the cluster's nodes on the peer port.
+
+    backups/repositories/<target>/    standard layout, which restic can read without Shoal
+
+Files are immutable and content-addressed. Only a target's first node may delete files other than locks, so an attacker on any
+other node can add backups but not remove them. Uploads of recently deleted files from other nodes are ignored, because they may
+have been in flight.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import os
+import re
+import shutil
+import time
+from collections import OrderedDict
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+from aiohttp import web
+
+from common.aio.timeouts import wait_event
+from common.api import http
+from common.errors import Forbidden, InvalidArgument, NotFound, Unavailable
+from common.fs.durable import ensure_private_dir, sync_directory, write_all
+from common.identity.tls import Peer
+from common.ids import hex_id
+from common.model import Target
+from worker.host.locks import KeyedLocks
+from worker.images.layout import translate_disk_full
+from worker.images.p2p.partial_blob import run_in_thread_shielded
+from worker.images.p2p.server import PeerRoute
+from worker.storage.replication.steps import require_free_space
+
+REPOSITORIES_PATH = "/shoal/v1/repositories/"
+# in dependency order
+RESTIC_FILE_TYPES = (
+    "config",
+    "keys",
+    "data",
+    "index",
+    "snapshots",
+    "locks",
+)
+CONFIG, SNAPSHOTS, LOCKS = "config", "snapshots", "locks"
+FILE_ROUTE = "{file:config|(?:data|index|keys|locks|snapshots)/[0-9a-f]{64}}"
+LIST_ROUTE = "{kind:data|index|keys|locks|snapshots}/"
+_FILE_NAME_PATTERN = re.compile("[0-9a-f]{64}")
+_ASSIGNMENT_WAIT_TIMEOUT = 5.0  # seconds to wait for a new target to be assigned
+_TOMBSTONE_TTL = 3600.0  # seconds; longer than any upload can be in flight
+
+
+class RepoFile(msgspec.Struct, frozen=True):
+    """Describes a repository file, as listed by restic's REST protocol."""
+
+    name: str
+    size: int
+
+
+class RepoStore:
+    """Serves the repositories that this node hosts.
+
+    `node_id` returns the current node ID. `sync_needed` is set when a snapshot arrives.
+    """
+
+    def __init__(self, folder: Path, node_id: Callable[[], str]) -> None:
+        self.sync_needed = asyncio.Event()
+        self._directory = folder / "repositories"
+        self._upload_dir = self._directory / ".arriving"
+        self._node_id = node_id
+        self._targets: Mapping[str, Target] = {}
+        self._targets_changed = asyncio.Event()
+        self._tombstones = OrderedDict[Path, float]()  # deletion times, oldest first
+        self._locks = KeyedLocks()  # serialize uploads and deletions of each file
+        shutil.rmtree(self._upload_dir, ignore_errors=True)
+
+    def set_desired(self, targets: Mapping[str, Target]) -> None:
+        """Apply the targets from this node's assignments, keyed by name."""
+        own = self._node_id()
+        self._targets = {name: one for name, one in targets.items() if own in [place.node_id for place in one.places]}
+        self._targets_changed.set()
+
+    def routes(self) -> Sequence[PeerRoute]:
+        repository = REPOSITORIES_PATH + "{target}/"
+        return (
+            PeerRoute("GET", repository + LIST_ROUTE, self._handle_list),
+            PeerRoute("GET", repository + FILE_ROUTE, self._handle_download),
+            PeerRoute("HEAD", repository + FILE_ROUTE, self._handle_download),
+            PeerRoute("POST", repository + FILE_ROUTE, self._handle_upload),
+            PeerRoute("DELETE", repository + FILE_ROUTE, self._handle_delete),
+        )
+
+    async def _resolve_target(self, request: web.Request) -> Target:
+        """Return the requested target, waiting briefly for it to be assigned. Raises Unavailable."""
+        name = request.match_info["target"]
+        if name not in self._targets:
+            self._targets_changed.clear()
+            await wait_event(_ASSIGNMENT_WAIT_TIMEOUT, self._targets_changed)
+        if name not in self._targets:
+            raise Unavailable(
+                f"the managers have not told this node to keep backups of target {name}", ("target", name)
+            )
+        return self._targets[name]
+
+    async def _repository_dir(self, request: web.Request) -> Path:
+        return self._directory / (await self._resolve_target(request)).name
+
+    async def _handle_list(self, request: web.Request, _: Peer) -> web.Response:
+        folder = await self._repository_dir(request) / request.match_info["kind"]
+        return http.json_response(await asyncio.to_thread(lambda: [*_list_files(folder)]))
+
+    async def _handle_download(self, request: web.Request, _: Peer) -> web.StreamResponse:
+        place = _file_path(await self._repository_dir(request), request.match_info["file"])
+        if not place.is_file():
+            raise NotFound(f"this node has no {request.match_info['file']} of target {request.match_info['target']}")
+        return web.FileResponse(place)
+
+    async def _handle_upload(self, request: web.Request, peer: Peer) -> web.Response:
+        """Verify and store an uploaded file. It is durable when the response is sent."""
+        target, file = await self._resolve_target(request), request.match_info["file"]
+        repository = self._directory / target.name
+        if request.content_length is None:
+            raise InvalidArgument("the length of the body is missing")
+        ensure_private_dir(self._upload_dir)
+        require_free_space(self._directory, request.content_length, "a backup")
+        aside = self._upload_dir / hex_id()
+        try:
+            with translate_disk_full("a backup"):
+                digest = await _receive_file(aside, request.content_length, request.content.iter_any())
+                if file != CONFIG and not file.endswith(digest):
+                    raise InvalidArgument(f"{file} was damaged on its way")
+                async with self._locks[file]:
+                    if peer.node_id == target.places[0].node_id or _file_path(repository, file) not in self._tombstones:
+                        await run_in_thread_shielded(_commit_upload, aside, repository, file)
+        finally:
+            aside.unlink(missing_ok=True)
+        if file.startswith(SNAPSHOTS):
+            self.sync_needed.set()
+        return http.empty_response(200)
+
+    async def _handle_delete(self, request: web.Request, peer: Peer) -> web.Response:
+        target, file = await self._resolve_target(request), request.match_info["file"]
+        if not file.startswith(LOCKS) and peer.node_id != target.places[0].node_id:
+            raise Forbidden(f"node {peer.node_id} cannot remove backups here", ("node", peer.node_id))
+        place = _file_path(self._directory / target.name, file)
+        async with self._locks[file]:
+            if file != CONFIG and not file.startswith(LOCKS):
+                self._add_tombstone(place)
+            try:
+                place.unlink()
+            except FileNotFoundError:
+                raise NotFound(f"{file} is gone already") from None
+        return http.empty_response(200)
+
+    def _add_tombstone(self, place: Path) -> None:
+        self._tombstones[place] = now = time.monotonic()
+        self._tombstones.move_to_end(place)
+        while next(iter(self._tombstones.values())) < now - _TOMBSTONE_TTL:
+            self._tombstones.popitem(last=False)
+
+
+def _list_files(folder: Path) -> Iterator[RepoFile]:
+    with suppress(FileNotFoundError), os.scandir(folder) as entries:
+        for entry in entries:
+            if entry.is_dir(follow_symlinks=False):
+                yield from _list_files(Path(entry.path))
+            elif _FILE_NAME_PATTERN.fullmatch(entry.name):
+                yield RepoFile(entry.name, entry.stat(follow_symlinks=False).st_size)
+
+
+async def _receive_file(path: Path, size: int, chunks: AsyncIterator[bytes]) -> str:
+    """Write the chunks to `path` and return their SHA-256. Raises Unavailable unless exactly `size` bytes arrive."""
+    found, file = hashlib.sha256(), os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+
+    def write(chunk: bytes) -> None:
+        write_all(file, chunk)
+        found.update(chunk)
+
+    try:
+        async for chunk in chunks:
+            await run_in_thread_shielded(write, chunk)
+            size -= len(chunk)
+        await run_in_thread_shielded(os.fdatasync, file)
+    finally:
+        os.close(file)
+    if size:
+        raise Unavailable("the connection broke off")
+    return found.hexdigest()
+
+
+def _file_path(repository: Path, file: str) -> Path:
+    kind, _, name = file.partition("/")
+    return repository / kind / name[:2] / name if kind == "data" else repository / file
+
+
+def _commit_upload(aside: Path, repository: Path, file: str) -> None:
+    """Link the upload into the repository. Raises Forbidden if a different repository already exists there."""
+    place = _file_path(repository, file)
+    if file == CONFIG:
+        for kind in RESTIC_FILE_TYPES[1:]:
+            (repository / kind).mkdir(parents=True, exist_ok=True, mode=0o700)
+    elif not place.parent.exists():
+        place.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        sync_directory(place.parents[1])
+    try:
+        os.link(aside, place)
+    except FileExistsError:
+        if place.read_bytes() != aside.read_bytes():
+            raise Forbidden(
+                f"another repository is at {repository}: remove that folder, or choose another name"
+            ) from None
+    sync_directory(place.parent)

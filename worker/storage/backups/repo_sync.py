@@ -1,0 +1,177 @@
+"""Maintains repositories that are hosted on cluster nodes: copies missing files between the nodes and applies retention.
+
+Only a target's first node removes old backups, and only while all its nodes are reachable. Otherwise, a removed file would be
+copied back. While the first node is down, the next reachable one takes over the copying.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import NamedTuple
+
+import msgspec
+import structlog
+
+from common.aio.timeouts import wait_event
+from common.errors import Conflict, NotFound, Unavailable
+from common.model import Target
+from common.protocol.checkup import WARNING, Finding
+from worker.images.p2p.peers import PeerClient
+from worker.storage.backups.operations import BackupOperations
+from worker.storage.backups.repo_client import REPO_ERRORS, RepoClient
+from worker.storage.backups.repo_store import CONFIG, LOCKS, RESTIC_FILE_TYPES, SNAPSHOTS, RepoStore
+from worker.storage.backups.restic_proxy import describe_node_errors
+from worker.storage.backups.retention import retry_while_locked
+from worker.storage.backups.timing import PRUNE_INTERVAL
+
+SYNC_INTERVAL = 3600.0  # seconds
+RETRY_DELAY = 60.0  # seconds, after an incomplete sync
+LOCKED_RETRY_DELAY = 600.0  # seconds, after finding the repository locked
+LOCK_RELEASE_DELAY = 2.0  # seconds for restic to release its lock after a backup
+_WARNING_THRESHOLD = 3  # consecutive failures; tolerates a node restart
+_SYNCED_FILE_TYPES = [kind for kind in RESTIC_FILE_TYPES if kind not in (CONFIG, LOCKS)]
+
+log = structlog.get_logger()
+
+
+class _RetentionInputs(NamedTuple):
+    """Records the snapshots and the policy to which retention was last applied."""
+
+    snapshots: frozenset[str]
+    keep: Mapping[str, Mapping[str, int]]
+
+
+class RepoSync:
+    """Maintains the repositories that this node hosts. `node_id` returns the current node ID."""
+
+    def __init__(
+        self, backups: BackupOperations, depot: RepoStore, peers: PeerClient, node_id: Callable[[], str]
+    ) -> None:
+        self._backups = backups
+        self._repo_store = depot
+        self._peers = peers
+        self._node_id = node_id
+        self._targets: Mapping[str, Target] = {}
+        self._last_retention: dict[str, _RetentionInputs] = {}
+        self._last_prune_times: dict[str, float] = {}
+        self._failures: dict[str, tuple[int, str]] = {}  # consecutive failure count and last error
+
+    def set_desired(self, targets: Mapping[str, Target]) -> None:
+        """Apply the targets from this node's assignments, keyed by name."""
+        if targets is not self._targets:
+            self._targets = targets
+            self._repo_store.set_desired(targets)
+            self._repo_store.sync_needed.set()
+
+    async def run(self) -> None:
+        while True:
+            self._repo_store.sync_needed.clear()
+            own = [one for one in self._targets.values() if self._node_id() in (place.node_id for place in one.places)]
+            self._failures = {one.name: self._failures[one.name] for one in own if one.name in self._failures}
+            pauses = [await self._maintain_repository(target) for target in own]
+            if await wait_event(min(pauses, default=None), self._repo_store.sync_needed):
+                await asyncio.sleep(LOCK_RELEASE_DELAY)
+
+    async def _maintain_repository(self, target: Target) -> float:
+        """Sync one repository and apply retention. Return the seconds until the next run."""
+        remotes = [RepoClient(self._peers, place, target.name) for place in target.places]
+        rank = next((at for at, place in enumerate(target.places) if place.node_id == self._node_id()), len(remotes))
+        try:
+            async with self._peers.use():
+                there = [await _is_reachable(remote) for remote in remotes] if rank else []
+                if any(there[:rank]):
+                    self._failures.pop(target.name, None)
+                    # the node in charge may fail before the missing one returns
+                    return SYNC_INTERVAL if all(there) else RETRY_DELAY
+                snapshots = await sync_repositories(remotes)
+            if not rank:
+                await self._apply_retention(target, snapshots)
+        except Conflict as error:
+            log.info("old backups stay for now", target=target.name, error=error.message)
+            return LOCKED_RETRY_DELAY
+        except (*REPO_ERRORS, msgspec.MsgspecError) as error:
+            log.warning("backups were not looked after", target=target.name, error=str(error))
+            self._failures[target.name] = self._failures.get(target.name, (0, ""))[0] + 1, str(error)
+            return RETRY_DELAY
+        self._failures.pop(target.name, None)
+        return SYNC_INTERVAL
+
+    async def _apply_retention(self, target: Target, snapshots: frozenset[str]) -> None:
+        if (
+            not target.keep
+            or not snapshots
+            or self._last_retention.get(target.name) == _RetentionInputs(snapshots, target.keep)
+        ):
+            return
+        for volume, keep in target.keep.items():
+            await retry_while_locked(partial(self._backups.apply_retention, volume, target, keep))
+        if time.monotonic() - self._last_prune_times.get(target.name, -PRUNE_INTERVAL) >= PRUNE_INTERVAL:
+            await retry_while_locked(partial(self._backups.prune_if_responsible, target))
+            self._last_prune_times[target.name] = time.monotonic()
+        self._last_retention[target.name] = _RetentionInputs(snapshots, target.keep)
+
+    def findings(self) -> Iterator[Finding]:
+        for name, (times, why) in sorted(self._failures.items()):
+            if times >= _WARNING_THRESHOLD:
+                yield Finding(
+                    level=WARNING,
+                    topic="backups",
+                    text=f"backups at target {name} are not on all of its nodes, or old ones stay: {why}",
+                    next=f"start the node, free space on it, or check the target by `shoal volume check {name}`",
+                )
+
+
+async def sync_repositories(remotes: Sequence[RepoClient]) -> frozenset[str]:
+    """Copy to each node the files that only others have, and return all snapshot names.
+
+    Raises Unavailable if any node is left incomplete.
+
+    Files are listed in reverse dependency order, so the listing includes everything that a listed snapshot needs.
+    """
+    failed: dict[RepoClient, Exception] = {}
+    held: dict[RepoClient, dict[str, bytes]] = {}
+    for remote in remotes:
+        try:
+            held[remote] = await _list_files(remote)
+        except REPO_ERRORS as error:
+            failed[remote] = error
+    if len({has[CONFIG] for has in held.values() if CONFIG in has}) > 1:
+        raise Unavailable("nodes keep different repositories: remove the folder of the one that is not wanted")
+    for remote, has in held.items():
+        try:
+            for kind in (CONFIG, *_SYNCED_FILE_TYPES):
+                for other, files in held.items():
+                    for file in [file for file in files if file.startswith(kind) and file not in has]:
+                        await _copy_file(other, remote, file)
+                        has[file] = files[file]
+        except REPO_ERRORS as error:
+            failed[remote] = error
+    if failed:
+        raise Unavailable(describe_node_errors(failed))
+    return frozenset(file for files in held.values() for file in files if file.startswith(SNAPSHOTS))
+
+
+async def _is_reachable(remote: RepoClient) -> bool:
+    try:
+        await remote.list(LOCKS)
+    except REPO_ERRORS:
+        return False
+    return True
+
+
+async def _list_files(remote: RepoClient) -> dict[str, bytes]:
+    """Return the node's files. Values are empty except for the config, the only file whose name does not identify its content."""
+    found = {f"{kind}/{one.name}": b"" for kind in reversed(_SYNCED_FILE_TYPES) for one in await remote.list(kind)}
+    try:
+        async with remote.open("GET", CONFIG) as answer:
+            return {CONFIG: await answer.read(), **found}
+    except NotFound:
+        return found
+
+
+async def _copy_file(one: RepoClient, other: RepoClient, file: str) -> None:
+    async with one.open("GET", file) as answer:
+        await other.put(file, int(answer.headers["Content-Length"]), answer.content.iter_any())

@@ -1,0 +1,149 @@
+"""Runs restic with a target's credentials, and translates its failures into actionable errors."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import re
+import sys
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from contextlib import aclosing, nullcontext
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from common.errors import Conflict, Forbidden, NoSpace, NotFound, ShoalError, Unavailable
+from common.fs.durable import ensure_private_dir
+from common.model import Target
+from common.model.target import NODES_PREFIX
+from common.settings import Settings
+from worker.images.jobs import child_environment
+from worker.images.p2p.peers import PeerClient
+from worker.storage.backups.repo_client import RepoClient
+from worker.storage.backups.restic_proxy import ResticProxy
+from worker.storage.backups.subprocesses import (
+    create_stderr_file,
+    interrupt_process,
+    read_stderr_tail,
+    require_tools,
+    spawn_process,
+)
+
+# since restic 0.17; earlier versions always exit with 1
+_EXIT_NO_REPOSITORY, _EXIT_LOCKED, _EXIT_WRONG_KEY = 10, 11, 12
+DELETE_FORBIDDEN_MESSAGE = "blob not removed, server response: 403"
+_KNOWN_ERRORS: Sequence[tuple[str, int, type[ShoalError], str]] = (  # stderr text, exit code, error type, message
+    ("wrong password", _EXIT_WRONG_KEY, Forbidden, "the key does not open the repository at {place}: give the right one by --key-file"),
+    ("is there a repository at", _EXIT_NO_REPOSITORY, NotFound, "there is no repository at {place}, or it cannot be read: {said}"),
+    ("already locked", _EXIT_LOCKED, Conflict,
+     "the repository at {place} is locked by another operation: try again later. A failed node's lock expires after 30 minutes"),
+    ("no space left on device", 0, NoSpace, "the disk that holds {place} is full: free some space, or choose another target"),
+    (DELETE_FORBIDDEN_MESSAGE, 0, Forbidden, "the server of {place} lets nothing be removed: take `keep` out of the plan, and remove old backups there"),
+    ("host key verification failed", 0, Unavailable,
+     "root on this node does not know the server of {place}: connect to it once by ssh as root, then try again"),
+    ("permission denied (", 0, Forbidden, "the server of {place} does not let root on this node in: give it root's ssh key"),
+)  # fmt: skip
+_ERROR_PREFIX = re.compile(r"^(Fatal: |Error: )+")
+
+
+class Restic:
+    """Runs restic on one repository, with `machine` as the host name.
+
+    `peers` is needed for cluster-hosted repositories. `failed_nodes` holds the errors of the hosting nodes that missed writes in
+    the last run.
+    """
+
+    def __init__(self, settings: Settings, machine: str, target: Target, peers: PeerClient | None = None) -> None:
+        self.failed_nodes: Mapping[RepoClient, Exception] = {}
+        self._peers = peers
+        self._cache_dir = settings.root / "backups" / "cache"
+        self._chroot_dir = settings.state / "backups"
+        self._hostname = machine
+        self._target = target
+        self.location = target.location
+
+    async def stream_lines(
+        self, *arguments: str, name: str = "", folder: Path | None = None
+    ) -> AsyncGenerator[bytes, None]:
+        """Run restic and yield its output lines. `folder` is mounted at /volumes/NAME. Raises ShoalError on failure.
+
+        If the repository is locked, stale locks are removed and the command runs once more. `restic unlock` removes a lock only
+        if its process on this node has exited, or if it was not refreshed for 30 minutes. Live processes refresh their locks
+        every 5 minutes.
+        """
+        try:
+            async with aclosing(self._run_once(*arguments, name=name, folder=folder)) as output:
+                async for line in output:
+                    yield line
+        except Conflict:
+            async for _ in self._run_once("unlock"):
+                pass
+            async with aclosing(self._run_once(*arguments, name=name, folder=folder)) as output:
+                async for line in output:
+                    yield line
+
+    async def _run_once(
+        self, *arguments: str, name: str = "", folder: Path | None = None
+    ) -> AsyncGenerator[bytes, None]:
+        require_tools("restic")
+        ensure_private_dir(self._cache_dir)
+        ensure_private_dir(self._chroot_dir)
+        inside = [
+            sys.executable,
+            "-m",
+            "worker.storage.backups.inside",
+            str(os.getpid()),
+            self._hostname,
+            str(self._chroot_dir),
+        ]
+        command = [*inside, name, str(folder or ""), "restic", *arguments]
+        road = (
+            ResticProxy(self._peers, self._target)
+            if self._peers and self._target.repository.startswith(NODES_PREFIX)
+            else None
+        )
+        async with road.serve() if road else nullcontext(self._target.repository) as address:
+            with create_stderr_file() as file:
+                async with spawn_process(*command, env=self._environment(address), complaints=file.fileno()) as process:
+                    if road:
+                        road.stop_restic = partial(interrupt_process, process)
+                    assert process.stdout is not None
+                    async for line in process.stdout:
+                        yield line.rstrip(b"\n")
+                    code = await process.wait()
+                self.failed_nodes = road.failed_nodes if road else {}
+                if code:
+                    raise (road and road.failure) or translate_restic_error(code, read_stderr_tail(file), self.location)
+
+    async def run(self, *arguments: str) -> bytes:
+        return b"\n".join([line async for line in self.stream_lines(*arguments)])
+
+    async def stream_json(self, *arguments: str, name: str, folder: Path) -> AsyncGenerator[dict[str, Any], None]:
+        """Run restic with --json and yield its decoded messages."""
+        async for line in self.stream_lines("--json", *arguments, name=name, folder=folder):
+            if line.startswith(b"{"):
+                yield msgspec.json.decode(line, type=dict[str, Any])
+
+    def _environment(self, address: str) -> dict[str, str]:
+        return {
+            "HOME": pwd.getpwuid(os.getuid()).pw_dir,  # for ssh and rclone
+            **self._target.environment,
+            **child_environment(),
+            "RESTIC_REPOSITORY": address,
+            "RESTIC_PASSWORD": self._target.key,
+            "RESTIC_CACHE_DIR": str(self._cache_dir),
+            "RESTIC_PROGRESS_FPS": "2",
+        }
+
+
+def translate_restic_error(code: int, complaint: str, place: str) -> ShoalError:
+    """Convert restic's exit code and stderr into a user-facing error."""
+    said = " ".join(
+        _ERROR_PREFIX.sub("", line) for line in complaint.partition("\nIs there a")[0].splitlines() if line.strip()
+    )
+    for words, number, kind, sentence in _KNOWN_ERRORS:
+        if code == number or words in complaint.lower():
+            return kind(sentence.format(place=place, said=said))
+    return ShoalError(f"restic failed at {place} with exit code {code}: {said}")

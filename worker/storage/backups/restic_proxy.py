@@ -1,0 +1,239 @@
+"""Proxies one restic run to a cluster-hosted repository, by serving restic's REST protocol on the loopback interface.
+
+Writes go to all hosting nodes concurrently, and reads use any node that has the file. A node that fails is excluded for the rest
+of the run, so that it never stores an index of data that it lacks. RepoSync (worker/storage/backups/repo_sync.py) repairs it later.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import secrets
+from base64 import b64encode
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+
+import aiohttp
+from aiohttp import web
+
+from common.api import http
+from common.errors import Forbidden, NotFound, ShoalError, Unauthorized, Unavailable, leaf_exceptions
+from common.model import Target
+from common.net.error_messages import describe_request_error
+from worker.images.p2p.peers import PeerClient
+from worker.storage.backups.repo_client import REPO_ERRORS, RepoClient
+from worker.storage.backups.repo_store import FILE_ROUTE, LIST_ROUTE, LOCKS
+
+_REST_V2_CONTENT_TYPE = "application/vnd.x.restic.rest.v2"
+_FORWARDED_HEADERS = "Content-Length", "Content-Range"
+_MAX_BUFFERED_CHUNKS = 4  # per node, before it slows down the others
+_USER = "shoal"
+
+
+class ResticProxy:
+    """Serves one restic run.
+
+    `failed_nodes` holds each excluded node's error. On a fatal error, `failure` is set and `stop_restic` is called.
+    """
+
+    def __init__(self, peers: PeerClient, target: Target) -> None:
+        self.failed_nodes: dict[RepoClient, Exception] = {}
+        self.failure: ShoalError | None = None
+        self.stop_restic: Callable[[], None] = lambda: None
+        self._peers = peers
+        self._remotes = [RepoClient(peers, place, target.name) for place in target.places]
+        self._lock_files: set[tuple[RepoClient, str]] = set()  # lock files that this run created, per node
+        self._password = secrets.token_urlsafe(24)
+
+    @asynccontextmanager
+    async def serve(self) -> AsyncIterator[str]:
+        """Serve while the block runs, and yield the repository URL for restic."""
+        app = http.create_application()
+        app.middlewares.append(self._authenticate)
+        app.router.add_post("/", _handle_create)
+        app.router.add_get("/" + LIST_ROUTE, self._handle_list)
+        app.router.add_get("/" + FILE_ROUTE, self._handle_download)  # and HEAD
+        app.router.add_post("/" + FILE_ROUTE, self._handle_upload)
+        app.router.add_delete("/" + FILE_ROUTE, self._handle_delete)
+        runner = http.create_runner(app, shutdown_timeout=0.1, handler_cancellation=True)
+        async with self._peers.use():
+            await runner.setup()
+            try:
+                at = http.listen_tcp("127.0.0.1", 0)
+                await web.SockSite(runner, at).start()
+                yield f"rest:http://{_USER}:{self._password}@127.0.0.1:{at.getsockname()[1]}/"
+            finally:
+                await http.shutdown_server(runner)
+                for remote, file in self._lock_files:  # left over if restic was killed or a node was excluded
+                    with suppress(*REPO_ERRORS):
+                        await remote.remove(file)
+
+    @web.middleware
+    async def _authenticate(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
+        """Require this run's password, because other local users can also reach the loopback interface."""
+        wanted = b"Basic " + b64encode(f"{_USER}:{self._password}".encode())
+        if not hmac.compare_digest(request.headers.get("Authorization", "").encode(), wanted):
+            raise Unauthorized("this address is for one run of restic")
+        return await handler(request)
+
+    def _require_available_nodes(self) -> list[RepoClient]:
+        """Return the nodes that have not failed. If none is left, abort the run with the type of the last error."""
+        found = [remote for remote in self._remotes if remote not in self.failed_nodes]
+        if not found:
+            last = [*self.failed_nodes.values()][-1:]
+            kind = type(last[0]) if last and isinstance(last[0], ShoalError) else Unavailable
+            raise self._abort(
+                kind(
+                    f"no node can keep backups: {describe_node_errors(self.failed_nodes) or 'all of them have left the cluster'}"
+                )
+            )
+        return found
+
+    def _exclude_node(self, remote: RepoClient, error: Exception) -> None:
+        self.failed_nodes.setdefault(remote, error)
+
+    def _abort(self, error: ShoalError) -> ShoalError:
+        if self.failure is None:
+            self.failure = error
+            self.stop_restic()
+        return error
+
+    async def _handle_list(self, request: web.Request) -> web.Response:
+        """List the union of the files on all available nodes."""
+        found: dict[str, int] = {}
+        for remote in self._require_available_nodes():
+            try:
+                found |= {one.name: one.size for one in await remote.list(request.match_info["kind"])}
+            except REPO_ERRORS as error:
+                self._exclude_node(remote, error)
+        self._require_available_nodes()
+        answer = http.json_response([{"name": name, "size": size} for name, size in found.items()])
+        answer.content_type = _REST_V2_CONTENT_TYPE
+        return answer
+
+    async def _handle_download(self, request: web.Request) -> web.StreamResponse:
+        async with AsyncExitStack() as stack:
+            remote, answer = await self._open_on_any_node(request, stack)
+            headers = {name: answer.headers[name] for name in _FORWARDED_HEADERS if name in answer.headers}
+            response = web.StreamResponse(status=answer.status, headers=headers)
+            await response.prepare(request)
+            while chunk := await self._read_chunk(remote, answer):
+                await response.write(chunk)
+            await response.write_eof()
+            return response
+
+    async def _read_chunk(self, remote: RepoClient, answer: aiohttp.ClientResponse) -> bytes:
+        """Read the next chunk. If the node fails, restic retries the truncated request and another node serves it."""
+        try:
+            return await answer.content.readany()
+        except REPO_ERRORS as error:
+            self._exclude_node(remote, error)
+            raise Unavailable(
+                f"the connection to node {remote.node.host} has ended: {describe_request_error(error)}"
+            ) from None
+
+    async def _open_on_any_node(
+        self, request: web.Request, stack: AsyncExitStack
+    ) -> tuple[RepoClient, aiohttp.ClientResponse]:
+        """Return the response of the first node that has the file.
+
+        Raises NotFound if no node has it, or Unavailable if a failed node might.
+        """
+        file = request.match_info["file"]
+        headers = {"Range": request.headers["Range"]} if "Range" in request.headers else {}
+        for remote in self._require_available_nodes():
+            try:
+                return remote, await stack.enter_async_context(remote.open(request.method, file, headers))
+            except NotFound:
+                continue
+            except REPO_ERRORS as error:
+                self._exclude_node(remote, error)
+        if self.failed_nodes and not file.startswith(LOCKS):
+            raise self._abort(
+                Unavailable(
+                    f"a part of the backups is on a node that is away: {describe_node_errors(self.failed_nodes)}"
+                )
+            )
+        raise NotFound(f"no node has {file}")
+
+    async def _handle_upload(self, request: web.Request) -> web.Response:
+        """Upload the file to all available nodes."""
+        file, size = request.match_info["file"], request.content_length or 0
+        branches = [(remote, _UploadBuffer()) for remote in self._require_available_nodes()]
+        try:
+            async with asyncio.TaskGroup() as group:
+                for remote, branch in branches:
+                    group.create_task(self._upload_to_node(remote, file, size, branch))
+                async for chunk in request.content.iter_any():
+                    for _, branch in branches:
+                        await branch.add(chunk)
+                for _, branch in branches:
+                    await branch.add(b"")
+        except BaseExceptionGroup as errors:  # restic disconnected
+            raise next(leaf_exceptions(errors)) from None
+        self._require_available_nodes()
+        return http.empty_response(200)
+
+    async def _upload_to_node(self, remote: RepoClient, file: str, size: int, branch: _UploadBuffer) -> None:
+        try:
+            await remote.put(file, size, branch.chunks())
+            if file.startswith(LOCKS):
+                self._lock_files.add((remote, file))
+        except REPO_ERRORS as error:
+            self._exclude_node(remote, error)
+        finally:
+            branch.close()
+
+    async def _handle_delete(self, request: web.Request) -> web.Response:
+        """Delete a file. Except for locks, this requires all nodes to be available, or the file would be copied back later."""
+        file = request.match_info["file"]
+        self._check_removal(file)
+        for remote in [remote for remote in self._remotes if remote not in self.failed_nodes]:
+            try:
+                await remote.remove(file)
+                self._lock_files.discard((remote, file))
+            except NotFound:
+                continue
+            except Forbidden as error:
+                raise self._abort(error) from None
+            except REPO_ERRORS as error:
+                self._exclude_node(remote, error)
+        self._check_removal(file)
+        return http.empty_response(200)
+
+    def _check_removal(self, file: str) -> None:
+        if self.failed_nodes and not file.startswith(LOCKS):
+            raise self._abort(
+                Unavailable(f"old backups stay while a node is away: {describe_node_errors(self.failed_nodes)}")
+            )
+
+
+class _UploadBuffer:
+    """Buffers an upload for one node. Chunks are dropped once that node's transfer has ended."""
+
+    def __init__(self) -> None:
+        self._queue: asyncio.Queue[bytes] = asyncio.Queue(_MAX_BUFFERED_CHUNKS)
+        self._closed = False
+
+    async def add(self, chunk: bytes) -> None:
+        if not self._closed:
+            await self._queue.put(chunk)
+
+    async def chunks(self) -> AsyncIterator[bytes]:
+        while chunk := await self._queue.get():
+            yield chunk
+
+    def close(self) -> None:
+        """Discard the buffered chunks, which unblocks a waiting producer."""
+        self._closed = True
+        while not self._queue.empty():
+            self._queue.get_nowait()
+
+
+async def _handle_create(_: web.Request) -> web.Response:
+    """Acknowledge repository creation. The nodes create the directories when the first file arrives."""
+    return http.empty_response(200)
+
+
+def describe_node_errors(behind: Mapping[RepoClient, Exception]) -> str:
+    return "; ".join(f"{remote.node.host} ({describe_request_error(error)})" for remote, error in behind.items())

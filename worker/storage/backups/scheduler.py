@@ -1,0 +1,189 @@
+"""Runs scheduled backups, one at a time, for the volumes whose primary is this node, and applies their retention policies.
+
+The outcome of each backup is persisted. If that record is lost, or the volume came from another node, the time of the last backup
+is read from the repository.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping
+from contextlib import aclosing, suppress
+from math import inf
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+import structlog
+from msgspec.structs import replace
+
+from common.aio.timeouts import wait_wall_clock
+from common.errors import Conflict, ShoalError
+from common.fs.durable import ensure_private_dir, write_file
+from common.model import BackupPlan, Target, VolumeHome
+from worker.storage.backups.operations import BackupOperations
+from worker.storage.backups.retention import retry_while_locked
+from worker.storage.backups.timing import PRUNE_INTERVAL, BackupStatus, next_backup_time
+
+log = structlog.get_logger()
+_BACKUP_ERRORS = (ShoalError, OSError, msgspec.MsgspecError)
+
+
+class ActivePlan(NamedTuple):
+    """Pairs a backup plan that this node executes with its status."""
+
+    plan: BackupPlan
+    saved: BackupStatus
+
+
+class BackupScheduler:
+    """Executes backup plans.
+
+    `node` returns the node ID, and `volumes` the epoch of each local volume by name. `on_change` is called when a plan or its
+    status changes.
+    """
+
+    def __init__(
+        self,
+        backups: BackupOperations,
+        folder: Path,
+        node: Callable[[], str],
+        volumes: Callable[[], Mapping[str, int]],
+        clock: Callable[[], float] = time.time,
+    ) -> None:
+        self.on_change: Callable[[], None] = lambda: None
+        self.backups = backups
+        self._file = folder / "plans.json"
+        self._node_id = node
+        self._get_volume_epochs = volumes
+        self._clock = clock
+        self._placements: Mapping[str, VolumeHome] = {}
+        self._targets: Mapping[str, Target] = {}
+        self._statuses = _load_statuses(self._file)
+        self._last_maintenance_times: dict[str, float] = {}  # by target, since the daemon started
+        self._assignments_changed = asyncio.Event()
+
+    def set_desired(self, homes: Mapping[str, VolumeHome], targets: Mapping[str, Target]) -> None:
+        """Apply this node's assignments: placements by ID and targets by name."""
+        if homes is not self._placements or targets is not self._targets:
+            self._placements, self._targets = homes, targets
+            self.backups.targets.assigned = {
+                name: target for name, target in targets.items() if target.key or not target.places
+            }
+            self._assignments_changed.set()
+            self.on_change()
+
+    def active_plans(self) -> dict[str, ActivePlan]:
+        """Return, by volume name, the plans of the volumes for which this node is the primary and holds current data."""
+        here, own = self._get_volume_epochs(), self._node_id()
+        found = {}
+        for home in self._placements.values():
+            plan, name = home.spec.backup, home.spec.name
+            if plan and home.node_id == own and not home.closed and here.get(name) == home.number:
+                found[name] = ActivePlan(plan, self._ensure_status(name, plan))
+        return found
+
+    def _ensure_status(self, name: str, plan: BackupPlan) -> BackupStatus:
+        saved = self._statuses.get(name)
+        if saved is None or saved.target != plan.to:
+            saved = self._statuses[name] = BackupStatus(target=plan.to, since=self._clock())
+        return saved
+
+    async def run(self) -> None:
+        while True:
+            self._assignments_changed.clear()
+            times = {name: next_backup_time(plan, name, saved) for name, (plan, saved) in self.active_plans().items()}
+            name = min(times, key=times.__getitem__, default="")
+            if name and times[name] <= self._clock():
+                await self._run_plan(name)
+                continue
+            # also rechecks for new volumes
+            await wait_wall_clock(times.get(name, inf) - self._clock(), self._assignments_changed)
+
+    async def _run_plan(self, name: str) -> None:
+        plan, before = self.active_plans()[name]
+        began = self._clock()
+        try:
+            if not (before.began or before.tried) and (last := await self._fetch_last_backup_time(name, plan)):
+                await self._record_status(name, replace(before, began=last))
+                return
+            after = await self._back_up(name, plan, replace(before, tried=began))
+        except _BACKUP_ERRORS as error:
+            log.warning("volume was not saved", volume=name, target=plan.to, error=str(error))
+            await self._record_status(
+                name, replace(before, tried=began, failures=before.failures + 1, trouble=str(error))
+            )
+            return
+        await self._record_status(name, after)
+        if trouble := await self._apply_retention(name, plan):
+            await self._record_status(name, replace(after, trouble=trouble))
+
+    async def _fetch_last_backup_time(self, name: str, plan: BackupPlan) -> float:
+        """Return the time of the volume's last scheduled backup on any node, or 0 if there is none."""
+        await self.backups.ensure_repository(self._resolve_target(plan))
+        found = await self.backups.list_snapshots(plan.to, name)
+        return max((one.time.timestamp() for one in found if self.backups.cluster_tag in one.tags), default=0.0)
+
+    async def _back_up(self, name: str, plan: BackupPlan, before: BackupStatus) -> BackupStatus:
+        self._resolve_target(plan)
+        size = 0
+        async with aclosing(self.backups.back_up(name, plan.to, tag=self.backups.cluster_tag)) as messages:
+            async for message in messages:
+                size = message.get("aux", {}).get("Size", size)
+        seconds = self._clock() - before.tried
+        log.info("volume is saved", volume=name, target=plan.to, seconds=round(seconds, 1), size=size)
+        return replace(before, began=before.tried, seconds=seconds, size=size, failures=0, trouble="")
+
+    def _resolve_target(self, plan: BackupPlan) -> Target:
+        """Return the plan's target.
+
+        Raises NotFound, or Conflict if it has no key, because a generated key could not be shown to the user.
+        """
+        target = self.backups.targets.find(plan.to)
+        if not target.key:
+            raise Conflict(
+                f"{plan.to} has no key that somebody knows: use `shoal volume target add NAME {plan.to}`, and NAME in the plan"
+            )
+        return target
+
+    async def _apply_retention(self, name: str, plan: BackupPlan) -> str:
+        """Apply retention, and prune once a day. Return an error message, or "".
+
+        For a cluster-hosted repository, only remove stale locks from before a daemon restart. RepoSync does the rest.
+        """
+        try:
+            if self._resolve_target(plan).places:
+                if plan.to not in self._last_maintenance_times:
+                    await self.backups.unlock(plan.to)
+                    self._last_maintenance_times[plan.to] = self._clock()
+                return ""
+            await retry_while_locked(lambda: self.backups.apply_retention(name, plan.to, plan.keep))
+            if plan.keep and self._clock() - self._last_maintenance_times.get(plan.to, 0.0) > PRUNE_INTERVAL:
+                await retry_while_locked(lambda: self.backups.prune_if_responsible(plan.to))
+                self._last_maintenance_times[plan.to] = self._clock()
+        except _BACKUP_ERRORS as error:
+            log.warning("old backups stay", volume=name, target=plan.to, error=str(error))
+            return "" if isinstance(error, Conflict) else f"old backups stay: {error}"
+        return ""
+
+    async def _record_status(self, name: str, saved: BackupStatus) -> None:
+        """Record a volume's backup status. Write errors are only logged, so that a full disk does not stop backups."""
+        self._statuses = {known: self._statuses[known] for known in self.active_plans()} | {name: saved}
+        self.on_change()
+        try:
+            await asyncio.to_thread(_save_statuses, self._file, self._statuses)
+        except OSError as error:
+            log.warning("what became of backups is not on the disk", error=str(error))
+
+
+def _load_statuses(file: Path) -> dict[str, BackupStatus]:
+    """Load the statuses, or return none if the file is unreadable. The scheduler then queries the repositories."""
+    with suppress(OSError, msgspec.MsgspecError):
+        return msgspec.json.decode(file.read_bytes(), type=dict[str, BackupStatus])
+    return {}
+
+
+def _save_statuses(file: Path, saved: Mapping[str, BackupStatus]) -> None:
+    ensure_private_dir(file.parent)
+    write_file(file, msgspec.json.encode(saved))

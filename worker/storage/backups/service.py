@@ -1,0 +1,57 @@
+"""Wires together manual backups, scheduled backups and the repositories that this node hosts."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping, Sequence
+
+from common.aio.supervise import supervise
+from common.model import Target, VolumeHome, VolumeState
+from common.protocol.checkup import Finding
+from worker.host.node import Engine
+from worker.images.p2p.server import PeerRoute
+from worker.membership.membership import Membership
+from worker.storage.backups import status
+from worker.storage.backups.from_replica import ReplicaBackups
+from worker.storage.backups.operations import BackupOperations
+from worker.storage.backups.repo_store import RepoStore
+from worker.storage.backups.repo_sync import RepoSync
+from worker.storage.backups.scheduler import BackupScheduler
+from worker.storage.replication.replicator import VolumeReplicator
+
+
+class BackupService:
+    def __init__(self, engine: Engine, copies: VolumeReplicator, membership: Membership) -> None:
+        def node() -> str:
+            return membership.node_id
+
+        folder, peers = engine.settings.root / "backups", engine.sharing.peers
+        self.backups = BackupOperations(engine, node, lambda: membership.identity.cluster_id or node())
+        self._replica_backups = ReplicaBackups(self.backups, copies, peers)
+        self.backups.back_up_from_replica = self._replica_backups.back_up
+        self.backups.backup_hooks = copies.backup_hooks
+        self.scheduler = BackupScheduler(self.backups, folder, node, engine.volumes.epochs)
+        self.scheduler.on_change = self.backups.on_change = copies.changed.set
+        self._repo_store = RepoStore(folder, node)
+        self._repo_sync = RepoSync(self.backups, self._repo_store, peers, node)
+
+    def routes(self) -> Sequence[PeerRoute]:
+        """Return the routes to serve on the peer port."""
+        return [*self._repo_store.routes(), self._replica_backups.route()]
+
+    def set_desired(self, homes: Mapping[str, VolumeHome], targets: Mapping[str, Target]) -> None:
+        """Apply this node's assignments: placements by ID and targets by name."""
+        self.scheduler.set_desired(homes, targets)
+        self._repo_sync.set_desired(targets)
+
+    def states(self) -> Mapping[str, VolumeState]:
+        return status.backup_states(self.scheduler.active_plans(), self.backups.in_progress)
+
+    def findings(self) -> Sequence[Finding]:
+        return [*status.backup_findings(self.scheduler.active_plans(), time.time()), *self._repo_sync.findings()]
+
+    async def run(self) -> None:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(supervise("backups", self.scheduler.run), name="backups")
+            group.create_task(supervise("kept backups", self._repo_sync.run), name="kept backups")

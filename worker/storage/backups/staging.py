@@ -1,0 +1,117 @@
+"""Makes a point-in-time staging copy of a volume that containers are writing to.
+
+The volume is first copied live. Its writers are then frozen, and the changes are copied again. With reflinks, one frozen pass
+suffices.
+
+Timestamps do not reveal every change: an mmap write to a page that is already dirty leaves them untouched. The file system is
+therefore synced before each pass, and every file with a later timestamp is copied again. On file systems without writeback, such
+as tmpfs, all files are compared by checksum.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from common.ids import hex_id
+from worker.host.host import filesystem_type
+from worker.host.node import Engine
+from worker.images.layout import remove_tree
+from worker.runtime.syscalls import open_beneath, syncfs
+from worker.storage.backups.subprocesses import run_command
+from worker.storage.replication.quiesce import quiesced
+from worker.storage.replication.reflink import supports_reflink
+
+_TIMESTAMP_SLACK = 1.0  # seconds by which file timestamps may lag the clock
+_RSYNC_COMMAND = ("rsync", "-aHAXS", "--numeric-ids", "--delete", "--modify-window=-1")
+_LIVE_COPY_EXIT_CODES = (0, 23, 24)  # rsync: success, or files changed or vanished
+
+BackupHooks = Callable[[str], AbstractAsyncContextManager[bool]]  # see VolumeReplicator.backup_hooks
+
+
+class StagingCopy(NamedTuple):
+    """Describes a staging copy. `held` containers were frozen for `seconds` to make it."""
+
+    folder: Path
+    held: int
+    seconds: float
+
+
+@asynccontextmanager
+async def stage_volume(engine: Engine, name: str, prepared: BackupHooks) -> AsyncIterator[StagingCopy]:
+    """Yield a temporary copy of the volume, stored next to the volumes. Raises NotFound, Unavailable or NoSpace."""
+    user = f"backup-{hex_id()[:12]}"
+    source = await engine.volumes.acquire(name, user)
+    folder = source.parents[1] / f".{user}"  # leftovers are removed at daemon startup
+    try:
+        folder.mkdir(mode=0o700)
+        yield await _make_staging_copy(engine, name, source, folder / "data", prepared)
+    finally:
+        await engine.volumes.release(name, user)
+        await remove_tree(folder)
+
+
+async def _make_staging_copy(
+    engine: Engine, name: str, source: Path, folder: Path, prepared: BackupHooks
+) -> StagingCopy:
+    folder.mkdir()
+    cloned = await asyncio.to_thread(_can_reflink, source, folder)
+    since = time.time() - _TIMESTAMP_SLACK
+    if not cloned:
+        await asyncio.to_thread(_sync_filesystem, source)
+        await run_command(*_RSYNC_COMMAND, f"{source}/", f"{folder}/", fine=_LIVE_COPY_EXIT_CODES)
+    async with prepared(name) as pause, quiesced(engine, name) if pause else nullcontext(()) as writers:
+        began = time.monotonic()
+        await asyncio.to_thread(_sync_filesystem, source)
+        if cloned:
+            await run_command("cp", "-a", "--reflink=auto", f"{source}/.", f"{folder}/")
+        else:
+            await _copy_changes(source, folder, since, fine=(0,) if pause else _LIVE_COPY_EXIT_CODES)
+        return StagingCopy(folder, len(writers), time.monotonic() - began)
+
+
+async def _copy_changes(source: Path, folder: Path, since: float, fine: tuple[int, ...] = (0,)) -> None:
+    if await asyncio.to_thread(filesystem_type, source) in ("tmpfs", "ramfs"):
+        await run_command(*_RSYNC_COMMAND, "--checksum", f"{source}/", f"{folder}/", fine=fine)
+        return
+    changed = await run_command(
+        "find", str(source), "-ignore_readdir_race", "-type", "f", "-newerct", f"@{since:.3f}", "-printf", r"%P\0"
+    )
+    await asyncio.to_thread(_reset_mtimes, folder, changed.split(b"\0")[:-1])
+    await run_command(*_RSYNC_COMMAND, f"{source}/", f"{folder}/", fine=fine)
+
+
+def _reset_mtimes(folder: Path, names: list[bytes]) -> None:
+    """Reset the files' mtimes so that rsync copies them again. Symlinks created by containers cannot escape `folder`."""
+    with _open_directory(folder) as top:
+        for name in names:
+            with suppress(OSError):  # the file is new, or was not a regular file before
+                file = open_beneath(top, os.fsdecode(name), os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+                try:
+                    os.utime(file, (0, 0))
+                finally:
+                    os.close(file)
+
+
+def _sync_filesystem(folder: Path) -> None:
+    with _open_directory(folder) as descriptor:
+        syncfs(descriptor)
+
+
+def _can_reflink(source: Path, folder: Path) -> bool:
+    """Return whether files in `source` can be reflinked into `folder`."""
+    return source.stat().st_dev == folder.stat().st_dev and supports_reflink(folder.parent)
+
+
+@contextmanager
+def _open_directory(folder: Path) -> Iterator[int]:
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)

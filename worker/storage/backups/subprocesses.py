@@ -1,0 +1,98 @@
+"""Runs the external tools that backups need, and terminates them when the caller is canceled."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import signal
+from asyncio.subprocess import DEVNULL, PIPE, Process
+from collections.abc import AsyncIterator, Collection, Mapping
+from contextlib import asynccontextmanager, suppress
+from typing import BinaryIO
+
+from common.errors import NoSpace, ShoalError, Unavailable
+from common.host import requirements
+
+_STDERR_TAIL_SIZE = 2000  # bytes
+_MAX_LINE_SIZE = 1 << 24  # bytes
+_INTERRUPT_TIMEOUT = 2.0  # seconds between SIGINT and SIGKILL
+_NO_SPACE_MESSAGE = "no space left on device"
+
+
+def require_tools(*names: str) -> None:
+    """Raise Unavailable, with installation instructions, if any of these tools is missing."""
+    if lacking := [
+        need for need in requirements.REQUIREMENTS if need.name in names and shutil.which(need.name) is None
+    ]:
+        missing = " and ".join(need.name for need in lacking)
+        command = " ".join(requirements.install_command(lacking))
+        raise Unavailable(
+            f"this node lacks {missing}, which backups of volumes need: "
+            + (f"run `{command}`" if command else "install what is missing")
+        )
+
+
+def create_stderr_file() -> BinaryIO:
+    """Return an in-memory file for a process's stderr. A pipe would block the process once it filled up."""
+    return os.fdopen(os.memfd_create("complaints"), "w+b")
+
+
+def read_stderr_tail(file: BinaryIO) -> str:
+    file.seek(max(0, file.seek(0, os.SEEK_END) - _STDERR_TAIL_SIZE))
+    return file.read().decode(errors="replace").strip()
+
+
+@asynccontextmanager
+async def spawn_process(*command: str, env: Mapping[str, str], complaints: int) -> AsyncIterator[Process]:
+    """Run a command with stdout piped and stderr sent to the descriptor `complaints`. Terminate it when the block exits."""
+    process = await asyncio.create_subprocess_exec(
+        *command, stdin=DEVNULL, stdout=PIPE, stderr=complaints, env={**os.environ, **env}, limit=_MAX_LINE_SIZE
+    )
+    try:
+        yield process
+    finally:
+        if process.returncode is None:
+            await _terminate(process)
+
+
+def interrupt_process(process: Process) -> None:
+    """Send SIGINT, so that restic releases its lock, and SIGKILL after a timeout."""
+    _send_signal(process, signal.SIGINT)
+    asyncio.get_running_loop().call_later(_INTERRUPT_TIMEOUT, _send_signal, process, signal.SIGKILL)
+
+
+def _send_signal(process: Process, number: signal.Signals) -> None:
+    with suppress(ProcessLookupError):
+        process.send_signal(number)
+
+
+async def _terminate(process: Process) -> None:
+    _send_signal(process, signal.SIGINT)
+    try:
+        async with asyncio.timeout(_INTERRUPT_TIMEOUT):
+            await process.communicate()
+    except TimeoutError:
+        with suppress(ProcessLookupError):
+            process.kill()
+        await process.communicate()
+
+
+async def run_command(*command: str, fine: Collection[int] = (0,)) -> bytes:
+    """Run a command and return its stdout. Raises ShoalError with its stderr if the exit code is not in `fine`.
+
+    The process dies with the daemon, which removes any partial output at its next start.
+    """
+    with create_stderr_file() as file:
+        async with spawn_process(
+            "setpriv", "--pdeathsig", "KILL", *command, env={"LC_ALL": "C"}, complaints=file.fileno()
+        ) as process:
+            output, _ = await process.communicate()
+        said = read_stderr_tail(file)
+    if process.returncode not in fine:
+        if _NO_SPACE_MESSAGE in said.lower():
+            raise NoSpace(
+                "the disk has no room for a copy of the volume: a backup needs as much free space as the volume"
+            )
+        raise ShoalError(f"{command[0]} failed with exit code {process.returncode}: {said}")
+    return output

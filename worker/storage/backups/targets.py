@@ -1,0 +1,154 @@
+"""Stores backup targets: restic repositories with their keys and credentials.
+
+Local targets are kept in a file that only root can read. Cluster targets are assigned by the managers and stay in memory; the
+only thing persisted about them is that their repository was initialized.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from common.errors import Conflict, InvalidArgument, NotFound
+from common.fs.durable import ensure_private_dir, write_file
+from common.ids import check_name
+from common.model import Target
+from common.model.target import NODES_PREFIX
+from worker.storage.backups.inside import VOLUMES_ROOT
+
+T = TypeVar("T")
+
+
+class TargetStore:
+    """Resolves and stores targets. `assigned` holds the cluster targets that the managers sent to this node, by name."""
+
+    def __init__(self, folder: Path) -> None:
+        self.assigned: Mapping[str, Target] = {}
+        self._directory = folder
+        self._file = folder / "targets.json"
+        self._initialized_file = folder / "begun.json"
+
+    def list(self) -> Sequence[Target]:
+        """Return the local targets, sorted by name."""
+        return sorted(self._read().values(), key=lambda target: target.name)
+
+    def find(self, text: str) -> Target:
+        """Resolve a name, directory or URL. An unknown directory or URL yields a new target. Raises NotFound or InvalidArgument."""
+        if not text:
+            raise InvalidArgument("no target is given, and no plan says one: name it by --to or --from")
+        if text in self.assigned:
+            return self.resolve_cluster_target(self.assigned[text])
+        known = self._read()
+        if text in known:
+            return known[text]
+        if "/" not in text and ":" not in text:
+            raise NotFound(
+                f"no target is named {text!r}: `shoal volume target ls` shows all. A folder begins with /",
+                ("target", text),
+            )
+        return _find_by_repository(known, text) or Target(name=text, repository=validate_local_repository(text))
+
+    def find_key(self, repository: str) -> str:
+        """Return the repository's key if a local target has it, otherwise ""."""
+        before = _find_by_repository(self._read(), repository)
+        return before.key if before else ""
+
+    def resolve_cluster_target(self, target: Target) -> Target:
+        """Mark a target as a cluster target, and fill in whether this node has seen its repository initialized."""
+        begun = _repository_digest(target.repository) in _read_json(self._initialized_file, set[str], set())
+        return replace(target, begun=begun, shared=True)
+
+    def add(self, target: Target) -> Target:
+        """Store a local target and return it. Raises Conflict or InvalidArgument.
+
+        If the repository was used before, its key is inherited unless the target specifies one.
+        """
+        validate_target(target)
+        validate_local_repository(target.repository)
+        known = self._read()
+        if target.name in known:
+            raise Conflict(f"a target named {target.name} is there already: remove it first, or choose another name")
+        before = _find_by_repository(known, target.repository)
+        if before is not None:
+            target = replace(target, key=target.key or before.key, begun=before.begun)
+            if before.name == before.repository:
+                del known[before.name]
+        self._write(known | {target.name: target})
+        return target
+
+    def save(self, target: Target) -> None:
+        if not target.shared:
+            self._write(self._read() | {target.name: target})
+        elif target.begun:
+            marks = _read_json(self._initialized_file, set[str], set())
+            ensure_private_dir(self._directory)
+            write_file(
+                self._initialized_file, msgspec.json.encode(sorted(marks | {_repository_digest(target.repository)}))
+            )
+
+    def remove(self, name: str) -> None:
+        """Remove a local target, leaving its repository intact. Raises NotFound."""
+        known = self._read()
+        if name not in known:
+            raise NotFound(f"no target is named {name!r}: `shoal volume target ls` shows all", ("target", name))
+        del known[name]
+        self._write(known)
+
+    def _read(self) -> dict[str, Target]:
+        return _read_json(self._file, dict[str, Target], {})
+
+    def _write(self, targets: dict[str, Target]) -> None:
+        ensure_private_dir(self._directory)
+        write_file(self._file, msgspec.json.encode(targets))
+
+
+def _read_json(file: Path, kind: type[T], default: T) -> T:
+    try:
+        return msgspec.json.decode(file.read_bytes(), type=kind)
+    except FileNotFoundError:
+        return default
+
+
+def _find_by_repository(known: dict[str, Target], repository: str) -> Target | None:
+    return next((target for target in known.values() if target.repository == repository), None)
+
+
+def _repository_digest(repository: str) -> str:
+    """Identify a repository without revealing its URL, which may contain a password."""
+    return hashlib.sha256(repository.encode()).hexdigest()[:32]
+
+
+def validate_target(target: Target) -> None:
+    """Raise InvalidArgument if the target's name or repository is invalid."""
+    check_name("target", target.name)
+    validate_repository(target.repository)
+
+
+def validate_local_repository(text: str) -> str:
+    """Validate the repository of a local target, which cannot be cluster-hosted. Raises InvalidArgument."""
+    if text.startswith(NODES_PREFIX):
+        raise InvalidArgument(
+            f"only a cluster's managers know its nodes: use `shoal volume target add NAME {text}` on one, and NAME"
+        )
+    return validate_repository(text)
+
+
+def validate_repository(text: str) -> str:
+    """Return `text` if it is a usable repository path or URL. Raises InvalidArgument otherwise."""
+    if not text.startswith("/") and not text.partition(":")[2]:
+        raise InvalidArgument(
+            f"{text!r} is no place for backups: use a folder's whole path, or an address as s3:, sftp: or rest:"
+        )
+    if text.startswith("-") or "\0" in text or f"{text}/".startswith(f"{VOLUMES_ROOT}/"):
+        raise InvalidArgument(f"{text!r} cannot be a place for backups: choose another one")
+    return text
+
+
+def generate_repository_key() -> str:
+    return secrets.token_urlsafe(32)

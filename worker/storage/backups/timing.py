@@ -1,0 +1,60 @@
+"""Computes when backups are due. All functions are pure, and times are Unix seconds."""
+
+from __future__ import annotations
+
+from math import ceil
+from zlib import crc32
+
+import msgspec
+
+from common.aio.backoff import backoff_delay
+from common.model import BackupPlan
+
+DEFAULT_INTERVAL = 24 * 3600.0  # seconds
+MIN_RETRY_DELAY, MAX_RETRY_DELAY = 60.0, 3600.0  # seconds
+PRUNE_INTERVAL = DEFAULT_INTERVAL
+
+
+class BackupStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """Records the outcome of a volume's backup plan.
+
+    `since` is when this node took over the plan. `began` is the start of the last successful backup (0 if none), `seconds` its
+    duration and `size` the volume's size in bytes. `tried` is the start of the last attempt, and `trouble` the last backup or
+    retention error.
+    """
+
+    target: str
+    since: float
+    began: float = 0.0
+    seconds: float = 0.0
+    size: int = 0
+    tried: float = 0.0
+    failures: int = 0
+    trouble: str = ""
+
+
+def next_backup_time(plan: BackupPlan, name: str, saved: BackupStatus) -> float:
+    """Return when the next backup is due, with exponential backoff after failures.
+
+    Backups fall on a fixed grid with a per-volume offset, so volumes are staggered and a restart neither repeats nor skips a
+    backup.
+    """
+    every = backup_interval(plan)
+    if saved.failures:
+        return saved.tried + backoff_delay(
+            saved.failures - 1, MIN_RETRY_DELAY, max(MIN_RETRY_DELAY, min(MAX_RETRY_DELAY, every / 2))
+        )
+    if not saved.began:
+        return saved.since
+    phase = crc32(name.encode()) % every
+    return phase + every * ceil((saved.began + every / 2 - phase) / every)
+
+
+def backup_interval(plan: BackupPlan) -> float:
+    """Return the seconds between backups."""
+    return plan.every / 1e9 or DEFAULT_INTERVAL
+
+
+def is_overdue(plan: BackupPlan, saved: BackupStatus, now: float) -> bool:
+    """Return whether two intervals have passed without a successful backup."""
+    return now - (saved.began or saved.since) > 2 * backup_interval(plan)

@@ -1,0 +1,75 @@
+"""Defines the deadline file, which the daemon writes and the watchdog (worker/storage/fencing/guard.py) reads.
+
+The file holds a count, one lease start time per container, and the deadlines as JSON. Start times are renewed in place, which
+works on a full disk. The format must stay stable, because a watchdog outlives its daemon and may read a file from a later
+release. This module imports only the standard library.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import struct
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+DEADLINE_FILE = "terms"
+FENCED_MARKER = "late"  # created next to the PID file of a fenced container
+_COUNT = struct.Struct("<Q")
+
+
+class FencingDeadline(NamedTuple):
+    """Describes when and how to fence one container.
+
+    It receives `signal` at `stop` seconds after the lease start, and is killed at `end` seconds. `pid_file` identifies its init
+    process, `group` is its cgroup directory, and `freezer` is the control file that freezes that cgroup.
+    """
+
+    stop: float
+    end: float
+    signal: int
+    pid_file: str
+    group: str
+    freezer: str
+
+
+def encode_deadlines(since: Sequence[float], terms: Sequence[FencingDeadline]) -> bytes:
+    """Encode the file. `since` holds each container's lease start in CLOCK_BOOTTIME seconds, or 0 if it has no deadline yet."""
+    return _COUNT.pack(len(since)) + _pack_times(since) + json.dumps(terms).encode()
+
+
+def mark_fenced(pid_file: str | Path) -> None:
+    """Record that the container is being fenced, so that the cause is still known after the lease is renewed."""
+    with suppress(OSError):
+        open(os.path.join(os.path.dirname(pid_file), FENCED_MARKER), "wb").close()
+
+
+def write_lease_starts(folder: str | Path, since: Sequence[float]) -> None:
+    """Overwrite the lease start times in place. Raises OSError."""
+    file = os.open(os.path.join(folder, DEADLINE_FILE), os.O_WRONLY | os.O_CLOEXEC)
+    try:
+        os.pwrite(file, _pack_times(since), _COUNT.size)
+    finally:
+        os.close(file)
+
+
+def read_deadlines(folder: str | Path) -> list[tuple[float, FencingDeadline]]:
+    """Return (lease start, deadline) pairs, or an empty list if the file is missing or incomplete."""
+    try:
+        with open(os.path.join(folder, DEADLINE_FILE), "rb") as file:
+            data = file.read()
+        (count,) = _COUNT.unpack_from(data)
+        since = struct.unpack_from(f"<{count}d", data, _COUNT.size)
+        terms = json.loads(data[_COUNT.size + 8 * count :])
+        return [
+            (moment, FencingDeadline(*term[: len(FencingDeadline._fields)]))
+            for moment, term in zip(since, terms, strict=True)
+        ]
+    except (OSError, ValueError, TypeError, struct.error):
+        return []
+
+
+def _pack_times(since: Sequence[float]) -> bytes:
+    return struct.pack(f"<{len(since)}d", *since)

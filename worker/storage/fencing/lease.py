@@ -1,0 +1,245 @@
+"""Implements the daemon's side of fencing.
+
+This module writes each task's deadlines to a file, keeps the watchdog (worker/storage/fencing/guard.py) running to enforce them, and
+prevents tasks from starting on an expired lease.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import structlog
+
+from common.aio.timeouts import wait_event
+from common.errors import Conflict, NotFound, Unavailable
+from common.fs.durable import write_file
+from common.model import VolumeHome
+from worker.engine.container.container import TASK_LABEL, Container
+from worker.engine.lifecycle.stopping import stop_grace_period, stop_signal
+from worker.host.detached import start_detached
+from worker.host.node import Engine
+from worker.runtime.cgroups import Cgroup
+from worker.runtime.layout import BundleLayout
+from worker.storage.fencing import deadline_file
+from worker.storage.fencing.deadline_file import FencingDeadline
+from worker.storage.fencing.deadlines import LeaseClock, lease_duration, select_leased_volumes, stop_signal_delay
+from worker.storage.fencing.guard import WAKE_FIFO
+
+LEASE_WAIT_TIMEOUT = 10.0  # seconds that a starting task waits for a valid lease
+WATCHDOG_POLL_INTERVAL = 1.0  # seconds
+
+log = structlog.get_logger()
+
+
+def boot_time() -> float:
+    """Return the seconds since boot, including time spent suspended."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+def boot_id() -> str:
+    """Return the kernel's boot ID, which changes on every reboot."""
+    return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+
+
+class VolumeLease:
+    """Holds this node's lease on the replicated volumes for which it is the primary. `node_id` returns the current node ID."""
+
+    def __init__(self, engine: Engine, node_id: Callable[[], str], clock: Callable[[], float] = boot_time) -> None:
+        self._engine = engine
+        self._node_id = node_id
+        self._clock = clock
+        self._directory = engine.settings.state / "lease"
+        self._lease_updated, self._deadlines_changed = asyncio.Event(), asyncio.Event()
+        # contents of the deadline file
+        self._written_deadlines: Sequence[tuple[Sequence[VolumeHome], FencingDeadline]] = []
+        self._watchdog_wake_time = 0.0  # latest time at which the watchdog wakes on its own
+        self.placements: Mapping[str, VolumeHome] = {}  # all assigned placements, by volume name
+        self.leased_volumes: Mapping[str, VolumeHome] = {}  # those that could fail over from this node
+        self.lease_clock = LeaseClock(
+            max((since for since, _ in deadline_file.read_deadlines(self._directory) if since <= clock()), default=0.0)
+        )
+
+    def set_desired(self, homes: Iterable[VolumeHome]) -> None:
+        """Apply the volume placements from this node's assignments."""
+        self.placements = {home.spec.name: home for home in homes}
+        before, self.leased_volumes = self.leased_volumes, select_leased_volumes(self.placements, self._node_id())
+        if self.leased_volumes or before:
+            self._deadlines_changed.set()
+            self._lease_updated.set()  # a task that is waiting to start may have lost its volume
+
+    def heartbeat_timestamp(self) -> float:
+        """Return the timestamp to send with the next heartbeat, or 0 if no acknowledgment is needed.
+
+        Once a lease has started, it is renewed indefinitely. Otherwise it would already be expired when a volume gains a replica
+        later.
+        """
+        return self._clock() if self.leased_volumes or self.lease_clock.last_acked_heartbeat else 0.0
+
+    def record_leader_ack(self, at: float) -> None:
+        """Renew the lease: the leader has acknowledged the heartbeat with timestamp `at`."""
+        if at > self.lease_clock.last_acked_heartbeat:
+            self.lease_clock.last_acked_heartbeat = at
+            self._publish_renewal()
+
+    def record_promises(self, home: VolumeHome, asked: float) -> None:
+        """Renew the volume's lease from `asked`, the send time of a request that all replica nodes granted."""
+        self.lease_clock.record_promises(home, asked)
+        self._publish_renewal()
+
+    async def wait_for_first_ack(self) -> None:
+        """Wait until the leader has acknowledged a heartbeat. Until then tasks have no deadlines, so no replica may be created."""
+        while not self.lease_clock.last_acked_heartbeat:
+            self._lease_updated.clear()
+            await self._lease_updated.wait()
+
+    def time_remaining(self, container: Container) -> float | None:
+        """Return the seconds until the container's stop signal is due (negative if overdue), or None if it needs no lease."""
+        homes = self._leased_placements(container)
+        return (
+            self.lease_clock.lease_start(homes) + self._build_deadline(container, homes).stop - self._clock()
+            if homes
+            else None
+        )
+
+    async def admit_task(self, container: Container) -> None:
+        """Wait for a valid lease and record the task's deadlines before it starts.
+
+        Raises Unavailable if its volumes may have failed over, or if the deadline file cannot be written.
+        """
+        (container.bundle / deadline_file.FENCED_MARKER).unlink(missing_ok=True)
+        if not (homes := self._leased_placements(container)):
+            return
+        name, until = homes[0].spec.name, self._clock() + LEASE_WAIT_TIMEOUT
+        while (left := self.time_remaining(container)) is None or left <= 0:
+            if left is None:
+                raise Unavailable(
+                    f"volume {name} was moved, changed or removed while the task waited to start", ("volume", name)
+                )
+            self._lease_updated.clear()
+            if not await wait_event(max(until - self._clock(), 0), self._lease_updated):
+                raise Unavailable(
+                    f"the managers do not answer, and may have started a copy of volume {name} on another node: "
+                    "the task can start here once they are heard again",
+                    ("volume", name),
+                )
+        self._write_deadlines()
+        self._deadlines_changed.set()
+
+    async def kill_if_expired(self, container: Container) -> None:
+        """Kill a newly started container if its lease has expired. The daemon may have stalled since `admit_task`."""
+        if self._is_expired(container):
+            deadline_file.mark_fenced(BundleLayout(container.id, container.bundle).pid_file)
+            with suppress(Conflict, NotFound):
+                await self._engine.containers.kill(container.id)
+
+    def _is_expired(self, container: Container) -> bool:
+        """Return False before the first acknowledgment, when no replica can exist yet (see `wait_for_first_ack`)."""
+        homes = self._leased_placements(container)
+        return bool(homes) and self.lease_clock.lease_start(homes) > 0 and (self.time_remaining(container) or 0) <= 0
+
+    def fencing_reason(self, container: Container) -> str:
+        """Return an explanation if the container was stopped by fencing, otherwise ""."""
+        if container.is_alive or not (container.bundle / deadline_file.FENCED_MARKER).exists():
+            return ""
+        return "ended because this node did not hear the managers, which may start a copy of its volumes elsewhere"
+
+    async def run(self) -> None:
+        """Keep the deadline file current and the watchdog running while any task needs fencing."""
+        while True:
+            if not (self.leased_volumes or self._written_deadlines):
+                await self._deadlines_changed.wait()
+            self._deadlines_changed.clear()
+            try:
+                await self._sync_watchdog()
+            except (OSError, Unavailable, subprocess.SubprocessError) as error:
+                log.error("tasks whose volumes have copies would not end in time without this daemon", error=str(error))
+            await wait_event(WATCHDOG_POLL_INTERVAL, self._deadlines_changed)
+
+    async def _sync_watchdog(self) -> None:
+        self._write_deadlines()
+        now, pending = (
+            self._clock(),
+            [(self.lease_clock.lease_start(homes), term) for homes, term in self._written_deadlines],
+        )
+        soonest = min((since + term.stop for since, term in pending if since), default=float("inf"))
+        is_news = soonest < self._watchdog_wake_time or self._watchdog_wake_time < now
+        self._watchdog_wake_time = soonest
+        there = self._directory.exists() and _probe_watchdog(self._directory / WAKE_FIFO, is_news)
+        if not there and any(since and now < since + term.end for since, term in pending):
+            await asyncio.to_thread(
+                start_detached, "worker.storage.fencing.guard", str(self._directory), self._directory / "log"
+            )
+
+    # -- deadline file
+
+    def _write_deadlines(self) -> None:
+        """Rewrite the deadline file if its tasks have changed. Raises Unavailable on failure."""
+        tasks = [each for each in self._engine.containers.list() if not each.is_finished] if self.leased_volumes else []
+        wanted = [
+            (homes, self._build_deadline(each, homes)) for each in tasks if (homes := self._leased_placements(each))
+        ]
+        if wanted == self._written_deadlines:
+            return
+        since = [self.lease_clock.lease_start(homes) for homes, _ in wanted]
+        try:
+            self._directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+            write_file(
+                self._directory / deadline_file.DEADLINE_FILE,
+                deadline_file.encode_deadlines(since, [term for _, term in wanted]),
+                durable=False,
+            )
+        except OSError as error:
+            raise Unavailable(f"{self._directory} cannot be written: {error.strerror}") from None
+        self._written_deadlines = wanted
+
+    def _publish_renewal(self) -> None:
+        self._lease_updated.set()
+        if self._written_deadlines:
+            with suppress(OSError):  # safe: tasks are then fenced early, never late
+                deadline_file.write_lease_starts(
+                    self._directory, [self.lease_clock.lease_start(homes) for homes, _ in self._written_deadlines]
+                )
+
+    def _leased_placements(self, container: Container) -> list[VolumeHome]:
+        """Return the placements of the leased volumes that the container writes to. Standalone containers are never fenced."""
+        if not self.leased_volumes or TASK_LABEL not in container.labels or container.removing:
+            return []
+        written = {point.name for point in container.record.mounts if point.type == "volume" and point.rw}
+        return [home for name, home in self.leased_volumes.items() if name in written]
+
+    def _build_deadline(self, container: Container, homes: Sequence[VolumeHome]) -> FencingDeadline:
+        end = lease_duration(homes)
+        group = Cgroup(f"{self._engine.settings.cgroup_root}/{container.id}")
+        number = stop_signal(container)
+        return FencingDeadline(
+            stop=stop_signal_delay(end, stop_grace_period(container) if number != signal.SIGKILL else 0),
+            end=end,
+            signal=number,
+            pid_file=str(BundleLayout(container.id, container.bundle).pid_file),
+            group=str(group.controller_dir("pids")),
+            freezer=str(group.thaw_command[0]),
+        )
+
+
+def _probe_watchdog(fifo: Path, is_news: bool) -> bool:
+    """Return whether a watchdog is running, and wake it if `is_news` is set. Raises OSError."""
+    if not fifo.exists():
+        os.mkfifo(fifo, 0o600)
+    try:
+        file = os.open(fifo, os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+    except OSError:  # the FIFO has no reader
+        return False
+    try:
+        if is_news:
+            with suppress(BlockingIOError):
+                os.write(file, b"!")
+    finally:
+        os.close(file)
+    return True

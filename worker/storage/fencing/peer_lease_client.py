@@ -1,0 +1,92 @@
+"""Renews a primary's lease during a manager outage, by asking every replica node to promise to delay its promotion.
+
+A replica node that can reach a manager refuses, because in that case it is the primary that is partitioned.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+import aiohttp
+import msgspec
+import structlog
+
+from common.errors import ShoalError, Unavailable
+from common.identity.client import read_or_raise
+from common.model import SECOND, VolumeHome
+from worker.images.p2p.peers import PeerClient
+from worker.storage.fencing.deadlines import lease_duration
+from worker.storage.fencing.lease import VolumeLease, boot_time
+from worker.storage.fencing.peer_lease_server import PROMISE_PATH, PromiseRequest
+
+PEER_RESPONSE_TIMEOUT = 2.0  # seconds
+SILENCE_THRESHOLD = 0.25  # share of the lease that must pass without a leader ack before peers are asked
+POLL_INTERVAL = 1.0  # seconds; also the minimum time between requests
+RENEWALS_PER_LEASE = 12
+
+log = structlog.get_logger()
+
+
+class PeerLeaseClient:
+    def __init__(self, lease: VolumeLease, peers: PeerClient, clock: Callable[[], float] = boot_time) -> None:
+        self._lease = lease
+        self._peers = peers
+        self._clock = clock
+        self._last_request_times: dict[str, float] = {}
+        self._logged_errors: dict[str, str] = {}  # last logged error, by volume
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(POLL_INTERVAL)
+            due = [home for home in self._lease.leased_volumes.values() if self._needs_renewal(home)]
+            if due:
+                async with self._peers.use():
+                    await asyncio.gather(*map(self._renew_from_peers, due))
+
+    def _needs_renewal(self, home: VolumeHome) -> bool:
+        name, whole, now, known = (
+            home.spec.name,
+            lease_duration([home]),
+            self._clock(),
+            self._lease.lease_clock.last_acked_heartbeat,
+        )
+        silent = known > 0 and now - known > SILENCE_THRESHOLD * whole
+        if not silent:
+            self._logged_errors.pop(name, None)
+        return silent and now - self._last_request_times.get(name, 0.0) >= whole / RENEWALS_PER_LEASE
+
+    async def _renew_from_peers(self, home: VolumeHome) -> None:
+        name = home.spec.name
+        asked = self._last_request_times[name] = self._clock()
+        try:
+            others = {*home.copies, *home.addresses} - {home.node_id}
+            await asyncio.gather(*(self._request_promise(home, other) for other in sorted(others)))
+        except ShoalError as error:
+            self._log_outcome(name, f"{error.message}: tasks with the volume end here soon")
+            return
+        self._log_outcome(name, "")
+        self._lease.record_promises(home, asked)
+
+    async def _request_promise(self, home: VolumeHome, node_id: str) -> None:
+        """Request a promise from one replica node. Raises ShoalError if it refuses or is unreachable."""
+        wish = PromiseRequest(node_id, home.spec.name, home.number, home.spec.after / SECOND)
+        try:
+            async with (
+                asyncio.timeout(PEER_RESPONSE_TIMEOUT),
+                self._peers.request(
+                    "POST", home.addresses.get(node_id, ""), PROMISE_PATH, data=msgspec.json.encode(wish)
+                ) as answer,
+            ):
+                await read_or_raise(answer)
+        except (aiohttp.ClientError, OSError) as error:
+            raise Unavailable(f"node {node_id} does not answer ({type(error).__name__})") from None
+
+    def _log_outcome(self, name: str, trouble: str) -> None:
+        if self._logged_errors.get(name) == trouble:
+            return
+        self._logged_errors[name] = trouble
+        if trouble:
+            log.warning("no manager is heard, and a copy may take this node's place", volume=name, reason=trouble)
+        else:
+            log.warning("no manager is heard: all nodes with copies wait, and tasks go on", volume=name)

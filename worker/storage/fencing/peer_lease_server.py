@@ -1,0 +1,126 @@
+"""Grants peer leases: during a manager outage, a replica node promises the primary not to be promoted for a given time.
+
+A promise is written to disk before it is acknowledged. After a reboot, each promise restarts with its full duration, because the
+downtime is unknown.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+import msgspec
+from aiohttp import web
+
+from common.aio.timeouts import wait_event
+from common.api import http
+from common.errors import Conflict, InvalidArgument, Unavailable
+from common.fs.durable import write_file
+from common.identity.tls import Peer
+from common.model import VolumeHome
+from worker.images.p2p.server import PeerRoute
+from worker.storage.fencing.lease import boot_id, boot_time
+
+PROMISE_PATH = "/shoal/v1/promise"
+MAX_PROMISE_DURATION = 24 * 3600.0  # seconds
+
+
+class PromiseRequest(msgspec.Struct, frozen=True):
+    """Asks node `to` not to promote its replica of volume `name` for `seconds`. `number` is the epoch of the requesting primary."""
+
+    to: str
+    name: str
+    number: int
+    seconds: float
+
+
+class StoredPromises(msgspec.Struct):
+    """Holds the persisted promises.
+
+    `given` maps volume names to (expiry, duration) in seconds; expiries are relative to boot ID `boot`.
+    """
+
+    boot: str = ""
+    given: dict[str, tuple[float, float]] = {}
+
+
+class PeerLeaseServer:
+    """Grants and tracks this node's promises.
+
+    `homes` returns the placements by volume name. `has_manager` returns whether a manager is reachable, and could therefore
+    change them at any time.
+    """
+
+    def __init__(
+        self,
+        file: Path,
+        node_id: Callable[[], str],
+        homes: Callable[[], Mapping[str, VolumeHome]],
+        has_manager: Callable[[], bool],
+        clock: Callable[[], float] = boot_time,
+    ) -> None:
+        self._node_id = node_id
+        self._get_placements = homes
+        self._has_manager = has_manager
+        self._clock = clock
+        self._file = file
+        self._promises = self._load()
+        self._save_lock = asyncio.Lock()
+
+    def _load(self) -> StoredPromises:
+        boot, now = boot_id(), self._clock()
+        try:
+            kept = msgspec.json.decode(self._file.read_bytes(), type=StoredPromises)
+        except (OSError, msgspec.MsgspecError):
+            return StoredPromises(boot)
+        if kept.boot == boot:
+            return kept
+        return StoredPromises(boot, {name: (now + seconds, seconds) for name, (_, seconds) in kept.given.items()})
+
+    def grant_promise(self, asker: str, wish: PromiseRequest) -> None:
+        """Record a promise in memory. Raises Conflict if this node must refuse it."""
+        home = self._get_placements().get(wish.name)
+        if wish.to != self._node_id():
+            raise Conflict(f"this is not node {wish.to}")
+        if self._has_manager():
+            raise Conflict("this node hears a manager, and managers decide about the homes of volumes")
+        if home is None or home.number > wish.number or (home.number == wish.number and home.node_id != asker):
+            raise Conflict(f"as far as this node knows, node {asker} is not the home of volume {wish.name}")
+        now = self._clock()
+        given = {name: kept for name, kept in self._promises.given.items() if kept[0] > now}
+        if wish.name not in given or given[wish.name][0] < now + wish.seconds:
+            given[wish.name] = now + wish.seconds, wish.seconds
+        self._promises = StoredPromises(self._promises.boot, given)
+
+    def _save(self) -> None:
+        self._file.parent.mkdir(parents=True, exist_ok=True)
+        write_file(self._file, msgspec.json.encode(self._promises))
+
+    def time_remaining(self, name: str) -> float:
+        """Return the seconds until this node's replica may be promoted. Zero or less means that it may be promoted now."""
+        return self._promises.given.get(name, (0.0, 0.0))[0] - self._clock()
+
+    async def wait_until_promotable(self, name: str) -> None:
+        """Wait until no promise prevents this node from promoting its replica of the volume."""
+        never = asyncio.Event()
+        while (left := self.time_remaining(name)) > 0:
+            await wait_event(left, never)
+
+    def route(self) -> PeerRoute:
+        return PeerRoute("POST", PROMISE_PATH, self._handle_request)
+
+    async def _handle_request(self, request: web.Request, peer: Peer) -> web.StreamResponse:
+        try:
+            wish = msgspec.json.decode(await request.read(), type=PromiseRequest)
+        except msgspec.MsgspecError as error:
+            raise InvalidArgument(f"invalid message: {error}") from None
+        if not 0 < wish.seconds <= MAX_PROMISE_DURATION:
+            raise InvalidArgument(f"nothing can be promised for {wish.seconds} seconds")
+        self.grant_promise(peer.node_id, wish)
+        try:
+            async with self._save_lock:
+                await asyncio.to_thread(self._save)
+        except OSError as error:
+            raise Unavailable(f"this node cannot keep a promise: {error.strerror}") from None
+        return http.empty_response()

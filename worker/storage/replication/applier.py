@@ -1,0 +1,193 @@
+"""Applies replication steps to a replica's directory. Replaying a whole pass after a crash is safe.
+
+Paths come from another node and symlinks come from containers, so neither is allowed to escape the directory.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import stat
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import BinaryIO
+
+from common.errors import ShoalError
+from worker.runtime.syscalls import open_without_links, punch_hole
+from worker.storage.replication import steps
+from worker.storage.replication.manifest import ManifestEntry
+from worker.storage.replication.steps import Data, Finished, Gone, Hole, Made
+from worker.storage.replication.walk import SELINUX_XATTR
+
+_DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+_WRITE_FLAGS = os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+_CHUNK_SIZE = 1 << 20
+_MISSING_PATH_ERRNOS = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
+
+
+class StepApplier:
+    """Applies steps beneath the directory descriptor `top`. Use it as a context manager."""
+
+    def __init__(self, top: int) -> None:
+        self._root_fd = top
+        self._cached_directory: tuple[bytes, int] = b"", top  # most recently opened directory
+        self._cached_file: tuple[bytes, int] | None = None
+
+    def __enter__(self) -> StepApplier:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._close_file()
+        self._close_directory()
+
+    def apply(self, parts: Iterable[Path]) -> None:
+        for part in parts:
+            for step, data in steps.read_steps(part):
+                match step:
+                    case Gone(path=path):
+                        self._remove(path)
+                    case Made(entry=entry, anew=anew):
+                        self._create(entry, anew=anew)
+                    case Data(path=path, offset=offset, length=length):
+                        self._write(path, offset, length, data)
+                    case Hole(path=path, offset=offset, length=length):
+                        self._zero_range(path, offset, length)
+                    case Finished(entry=entry):
+                        self._set_metadata(entry)
+
+    # -- path resolution
+
+    def _resolve_parent(self, path: bytes) -> tuple[int, bytes]:
+        """Return a descriptor of the parent directory of `path`, and its base name."""
+        parent, _, name = path.rpartition(b"/")
+        if self._cached_directory[0] != parent:
+            self._close_directory()
+            self._cached_directory = (
+                parent,
+                open_without_links(self._root_fd, os.fsdecode(parent) or ".", _DIRECTORY_FLAGS),
+            )
+        return self._cached_directory[1], name or b"."
+
+    def _open_file(self, path: bytes) -> int:
+        if self._cached_file is None or self._cached_file[0] != path:
+            self._close_file()
+            folder, name = self._resolve_parent(path)
+            self._cached_file = path, os.open(name, _WRITE_FLAGS, dir_fd=folder)
+        return self._cached_file[1]
+
+    def _close_file(self) -> None:
+        if self._cached_file is not None:
+            os.close(self._cached_file[1])
+            self._cached_file = None
+
+    def _close_directory(self) -> None:
+        if self._cached_directory[1] != self._root_fd:
+            os.close(self._cached_directory[1])
+        self._cached_directory = b"", self._root_fd
+
+    # -- steps
+
+    def _remove(self, path: bytes) -> None:
+        self._close_file()
+        try:
+            folder, name = self._resolve_parent(path)
+            if stat.S_ISDIR(os.stat(name, dir_fd=folder, follow_symlinks=False).st_mode):
+                shutil.rmtree(name, dir_fd=folder)
+            else:
+                os.unlink(name, dir_fd=folder)
+        except OSError as error:
+            if error.errno not in _MISSING_PATH_ERRNOS:
+                raise
+
+    def _create(self, entry: ManifestEntry, *, anew: bool) -> None:
+        if not entry.path:
+            return
+        folder, name = self._resolve_parent(entry.path)
+        with suppress(FileNotFoundError):
+            there = os.stat(name, dir_fd=folder, follow_symlinks=False)
+            if not anew and self._matches_entry(entry, there, folder, name):
+                return
+            self._remove(entry.path)
+        folder, name = self._resolve_parent(entry.path)
+        if entry.first:
+            above, first = self._resolve_hardlink_source(entry)
+            try:
+                os.link(first, name, src_dir_fd=above, dst_dir_fd=folder, follow_symlinks=False)
+            finally:
+                os.close(above)
+        elif entry.is_directory:
+            os.mkdir(name, 0o700, dir_fd=folder)
+        elif entry.is_file:
+            os.close(os.open(name, _WRITE_FLAGS | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=folder))
+        elif stat.S_ISLNK(entry.mode):
+            os.symlink(entry.target, name, dir_fd=folder)
+        else:
+            os.mknod(name, entry.file_type | 0o600, entry.device, dir_fd=folder)
+
+    def _matches_entry(self, entry: ManifestEntry, there: os.stat_result, folder: int, name: bytes) -> bool:
+        if stat.S_IFMT(there.st_mode) != entry.file_type:
+            return False
+        if entry.first:
+            above, first = self._resolve_hardlink_source(entry)
+            try:
+                return os.path.samestat(there, os.stat(first, dir_fd=above, follow_symlinks=False))
+            finally:
+                os.close(above)
+        if stat.S_ISLNK(entry.mode):
+            return os.readlink(name, dir_fd=folder) == entry.target
+        return entry.is_directory or entry.is_file or there.st_rdev == entry.device
+
+    def _resolve_hardlink_source(self, entry: ManifestEntry) -> tuple[int, bytes]:
+        parent, _, name = entry.first.rpartition(b"/")
+        return open_without_links(self._root_fd, os.fsdecode(parent) or ".", _DIRECTORY_FLAGS), name
+
+    def _write(self, path: bytes, offset: int, length: int, data: BinaryIO) -> None:
+        file = self._open_file(path)
+        while length:
+            chunk = data.read(min(length, _CHUNK_SIZE))
+            if not chunk:
+                raise ShoalError(f"a part of the copy ends within {os.fsdecode(path)!r}")
+            view = memoryview(chunk)
+            while view:
+                written = os.pwrite(file, view, offset)
+                view, offset, length = view[written:], offset + written, length - written
+
+    def _zero_range(self, path: bytes, offset: int, length: int) -> None:
+        """Zero a byte range. Anything past the end of the file is skipped, because a later step sets the size."""
+        file = self._open_file(path)
+        length = min(length, os.fstat(file).st_size - offset)
+        if length <= 0:
+            return
+        try:
+            punch_hole(file, offset, length)
+        except OSError as error:
+            if error.errno != errno.EOPNOTSUPP:
+                raise
+            for at in range(offset, offset + length, _CHUNK_SIZE):
+                os.pwrite(file, bytes(min(_CHUNK_SIZE, offset + length - at)), at)
+
+    def _set_metadata(self, entry: ManifestEntry) -> None:
+        if entry.is_file:
+            os.ftruncate(self._open_file(entry.path), entry.size)
+        folder, name = self._resolve_parent(entry.path)
+        os.chown(name, entry.uid, entry.gid, dir_fd=folder, follow_symlinks=False)
+        if not stat.S_ISLNK(entry.mode):
+            os.chmod(name, stat.S_IMODE(entry.mode), dir_fd=folder)
+        _set_xattrs(b"/proc/self/fd/%d/%s" % (folder, name), entry.attributes)
+        os.utime(name, ns=(entry.modified, entry.modified), dir_fd=folder, follow_symlinks=False)
+
+
+def _set_xattrs(place: bytes, wanted: Sequence[tuple[str, bytes]]) -> None:
+    """Replace the extended attributes. Call this after chown and chmod: chown clears file capabilities, and ACLs mirror the mode."""
+    try:
+        there = os.listxattr(place, follow_symlinks=False)
+    except OSError as error:
+        if error.errno != errno.ENOTSUP or wanted:
+            raise
+        return
+    for name in {*there} - {name for name, _ in wanted} - {SELINUX_XATTR}:
+        os.removexattr(place, name, follow_symlinks=False)
+    for name, value in wanted:
+        os.setxattr(place, name, value, follow_symlinks=False)

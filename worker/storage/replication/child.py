@@ -1,0 +1,123 @@
+"""Reads and writes volume files in a child process that dies with the daemon: `python -m worker.storage.replication.child '<job as JSON>'`.
+
+Responses are JSON lines: {"ok": …} or {"error": code, "message": …}. A scan job runs one pass per line of standard input, so that
+no process has to start while containers are frozen. Each pass reports {"part": n} for every completed segment, {"free": null}
+once it no longer needs the volume, and {"seen": …} with its result.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from common.errors import ShoalError
+from common.fs.durable import write_file
+from worker.images.child import error_response
+from worker.runtime.syscalls import die_with_parent, syncfs
+from worker.storage.replication.applier import StepApplier
+from worker.storage.replication.reflink import ReflinkSnapshot, supports_reflink
+from worker.storage.replication.scanner import VolumeScanner
+from worker.storage.replication.steps import SegmentWriter
+from worker.storage.replication.walk import LiveTree, ScanSource
+
+Job = dict[str, Any]
+PROGRESS_FILE = "applied"  # file next to the segments that counts those durably applied
+# high priority is for work that blocks containers
+_BACKGROUND_NICENESS, _URGENT_NICENESS = (
+    10,
+    -10,
+)
+
+
+def _scan_volume(job: Job) -> None:
+    """Scan `folder` once for each request on standard input.
+
+    `known` is the volume's previous manifest, `others` are the replicas' manifests, and `room` is an empty scratch directory.
+    `key` is the fingerprint key, `timeless` means that file timestamps are unreliable, and `awaited` that services are down until
+    the job finishes.
+
+    A request gives the path of the `new` manifest. If it is `urgent`, writers stay frozen until "free" is reported, so the pass
+    does not wait for earlier segments to be sent.
+    """
+    top, parts, place = _open_directory(job["folder"]), Path(job["room"], "parts"), Path(job["room"], "clones")
+    parts.mkdir()
+    place.mkdir()
+    spool = SegmentWriter(parts, lambda number: _respond({"part": number}))
+    known, others = job["known"] and Path(job["known"]), [Path(other) for other in job["others"]]
+    clones = supports_reflink(place)
+    for line in sys.stdin:
+        order = json.loads(line)
+        new, urgent = Path(order["new"]), order["urgent"]
+        os.setpriority(os.PRIO_PROCESS, 0, _URGENT_NICENESS if urgent or job["awaited"] else _BACKGROUND_NICENESS)
+        source: ScanSource = ReflinkSnapshot(top, known, place) if urgent and clones else LiveTree(top)
+        if urgent and clones:
+            _respond({"free": None})
+        spool.backpressure = not urgent
+        survey = VolumeScanner(source, known, others, spool)
+        sync = None if urgent or job["awaited"] else top  # syncfs only saves work in the next pass
+        seen = survey.run(new, bytes.fromhex(job["key"]), sync=sync, timeless=job["timeless"])
+        if not (urgent and clones):
+            _respond({"free": None})
+        _respond({"seen": seen._asdict() | {"parts": spool.segment_count}})
+        survey.close()
+        _respond({"ok": None})
+        known, others = new, [new]
+
+
+def _apply_passes(job: Job) -> None:
+    """Apply the segments in directory `parts` to `folder`. `passes` lists each pass's last segment; an interrupted pass is replayed."""
+    top, parts = _open_directory(job["folder"]), Path(job["parts"])
+    applied = parts / PROGRESS_FILE
+    done = int(applied.read_text()) if applied.exists() else 0
+    for last in job["passes"]:
+        with StepApplier(top) as applier:
+            applier.apply(parts / str(number) for number in range(done + 1, last + 1))
+        if last > done:
+            syncfs(top)
+            write_file(applied, str(last).encode())
+        done = max(done, last)
+    _respond({"ok": None})
+
+
+def _apply_segment(job: Job) -> None:
+    """Apply the single segment `part` to `folder`, a replica that is still in its initial sync."""
+    with StepApplier(_open_directory(job["folder"])) as applier:
+        applier.apply([Path(job["part"])])
+    _respond({"ok": None})
+
+
+_JOBS: dict[str, Callable[[Job], None]] = {"survey": _scan_volume, "apply": _apply_passes, "take": _apply_segment}
+
+
+def _open_directory(path: str) -> int:
+    return os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+
+
+def _respond(answer: Job) -> None:
+    sys.stdout.write(json.dumps(answer) + "\n")
+    sys.stdout.flush()
+
+
+def main() -> int:
+    job = json.loads(sys.argv[1])
+    die_with_parent(signal.SIGKILL)
+    if os.getppid() != job["parent"]:
+        return 1  # the daemon died before die_with_parent took effect
+    os.umask(0)
+    try:
+        _JOBS[job["do"]](job)
+    except BrokenPipeError:
+        return 1
+    except (ShoalError, OSError) as error:
+        _respond(error_response(error))
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

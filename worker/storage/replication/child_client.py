@@ -1,0 +1,116 @@
+"""Starts and controls the child process that reads and writes volume files (worker/storage/replication/child.py)."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import sys
+from asyncio.subprocess import PIPE, Process
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from common.errors import ShoalError
+from worker.images.jobs import child_environment, parse_job_result, read_line
+
+SEGMENTS_DIR = "parts"
+_MAX_LINE_SIZE = 1 << 18
+
+
+class PassResult(NamedTuple):
+    """Extends the scanner's ScanResult with `parts`, the number of segments written so far."""
+
+    steps: int
+    still: bool
+    size: int
+    seconds: float
+    parts: int
+
+
+class ScannerProcess:
+    """Controls a scanner process, which runs one pass per `start_pass` and `finish_pass`. `part` receives each segment number."""
+
+    def __init__(self, process: Process, part: Callable[[int], None]) -> None:
+        self._process = process
+        self._on_segment_ready = part
+
+    async def start_pass(self, new: Path, *, urgent: bool = False) -> None:
+        """Start a pass, and return as soon as it no longer needs the volume. `urgent` means that writers are frozen until then."""
+        assert self._process.stdin is not None
+        self._process.stdin.write(json.dumps({"new": str(new), "urgent": urgent}).encode() + b"\n")
+        await self._wait_for_response("free")
+
+    async def finish_pass(self) -> PassResult:
+        """Wait until the pass's manifest is complete, and return the result."""
+        seen = PassResult(**await self._wait_for_response("seen"))
+        await self._wait_for_response("ok")
+        return seen
+
+    async def _wait_for_response(self, word: str) -> Any:
+        while True:
+            answer = await _read_response(self._process)
+            if "part" in answer:
+                self._on_segment_ready(answer["part"])
+            elif word in answer:
+                return answer[word]
+            else:
+                parse_job_result(json.dumps(answer).encode())
+
+
+@asynccontextmanager
+async def start_scanner(
+    folder: Path,
+    known: Path | None,
+    others: Sequence[Path],
+    room: Path,
+    key: bytes,
+    part: Callable[[int], None],
+    *,
+    timeless: bool,
+    awaited: bool = False,
+) -> AsyncIterator[ScannerProcess]:
+    """Start a scanner process; see VolumeScanner. Raises ShoalError or NoSpace.
+
+    `room` is an empty scratch directory. Segments are written to its SEGMENTS_DIR subdirectory.
+    """
+    job = {"folder": str(folder), "known": known and str(known), "others": [*map(str, others)], "room": str(room)}
+    async with _spawn_child(
+        {"do": "survey", **job, "key": key.hex(), "timeless": timeless, "awaited": awaited}
+    ) as process:
+        yield ScannerProcess(process, part)
+
+
+async def run_child_job(do: str, **job: Any) -> None:
+    """Run a job that produces a single response. Raises ShoalError or NoSpace."""
+    async with _spawn_child({"do": do, **job}) as process:
+        parse_job_result(json.dumps(await _read_response(process)).encode())
+
+
+async def _read_response(process: Process) -> dict[str, Any]:
+    assert process.stdout is not None
+    line = await read_line(process.stdout)
+    if not line.endswith(b"\n"):
+        raise ShoalError(f"the process that works on the volume ended with status {await process.wait()}")
+    answer: dict[str, Any] = json.loads(line)
+    return answer
+
+
+@asynccontextmanager
+async def _spawn_child(job: dict[str, Any]) -> AsyncIterator[Process]:
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, "-m", "worker.storage.replication.child", json.dumps({**job, "parent": os.getpid()}),
+        stdin=PIPE, stdout=PIPE, limit=_MAX_LINE_SIZE, env=child_environment(), cwd="/",
+    )  # fmt: skip
+    try:
+        yield process
+    finally:
+        if process.returncode is None:
+            with suppress(ProcessLookupError):
+                process.kill()
+        reaping = asyncio.create_task(process.communicate())
+        try:
+            await asyncio.shield(reaping)
+        finally:  # cancellation must not leak the process or its pipes
+            await reaping

@@ -1,0 +1,129 @@
+"""Streams segments to replica nodes. Each node receives them in order; a node that fails is skipped for the rest of the sync."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from pathlib import Path
+
+import aiohttp
+import msgspec
+
+from common.errors import ShoalError, Unavailable, leaf_exceptions
+from worker.images.p2p.partial_blob import run_in_thread_shielded
+from worker.images.p2p.peers import PeerClient
+from worker.storage.replication.receiver import REPLICATION_PATH, ReplicaStateResponse
+from worker.storage.replication.replica_store import SyncCommit
+
+TRANSFER_ERRORS = (aiohttp.ClientError, TimeoutError, OSError, ShoalError)
+_RESPONSE_TIMEOUT = 30.0  # seconds for a node to respond or accept the next chunk
+_SEGMENT_TIMEOUT = 300.0  # seconds for a node to write a whole segment to disk
+_FULL_VOLUME_TIMEOUT = 3600.0  # seconds for a node to scan its replica or apply a sync
+_READ_SIZE = 1 << 20
+
+
+class ReplicaClient:
+    """Talks to one replica node on its peer port. Use it inside `peers.use()`. All methods may raise TRANSFER_ERRORS."""
+
+    def __init__(self, peers: PeerClient, node_id: str, address: str, volume: str) -> None:
+        self.id = node_id
+        self._peers = peers
+        self._address = address
+        self._path = f"{REPLICATION_PATH}{volume}"
+
+    async def get_snapshot_id(self) -> str:
+        """Return the ID of the snapshot that the replica holds, or "" if it has no complete snapshot."""
+        async with asyncio.timeout(_RESPONSE_TIMEOUT), self._request("GET", self._path) as answer:
+            try:
+                return msgspec.json.decode(await answer.read(), type=ReplicaStateResponse).id
+            except msgspec.MsgspecError as error:
+                raise Unavailable(f"its answer cannot be read: {error}") from None
+
+    async def fetch_manifest(self, key: bytes, place: Path) -> None:
+        """Have the node scan its replica, and save the resulting manifest at `place`."""
+        async with (
+            asyncio.timeout(_FULL_VOLUME_TIMEOUT),
+            self._request("POST", f"{self._path}/list", data=key) as answer,
+        ):
+            with place.open("wb") as file:
+                async for chunk in answer.content.iter_any():
+                    await run_in_thread_shielded(file.write, chunk)
+
+    async def send_segment(self, run: str, number: int, part: Path) -> None:
+        headers = {"Content-Length": str(part.stat().st_size)}
+        async with asyncio.timeout(_RESPONSE_TIMEOUT) as limit:
+            async with self._request(
+                "PUT", f"{self._path}/{run}/{number}", data=_stream_segment(part, limit), headers=headers
+            ):
+                pass
+
+    async def commit(self, run: str, commit: SyncCommit) -> None:
+        async with (
+            asyncio.timeout(_FULL_VOLUME_TIMEOUT),
+            self._request("POST", f"{self._path}/{run}", data=msgspec.json.encode(commit)),
+        ):
+            pass
+
+    def _request(
+        self, method: str, path: str, **options: object
+    ) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
+        return self._peers.checked_request(method, self._address, path, **options)
+
+
+async def _stream_segment(part: Path, limit: asyncio.Timeout) -> AsyncIterator[bytes]:
+    """Yield the segment's contents, extending the timeout each time the node accepts a chunk."""
+    clock = asyncio.get_running_loop().time
+    with part.open("rb") as file:
+        while chunk := await asyncio.to_thread(file.read, _READ_SIZE):
+            limit.reschedule(clock() + _RESPONSE_TIMEOUT)
+            yield chunk
+    limit.reschedule(clock() + _SEGMENT_TIMEOUT)
+
+
+class SegmentUploader:
+    """Sends each segment to all nodes and deletes it once no node needs it. `failed` maps node IDs to errors."""
+
+    def __init__(self, run: str, spool: Path, nodes: Sequence[ReplicaClient]) -> None:
+        self.failed: dict[str, Exception] = {}
+        self._sync_id = run
+        self._spool = spool
+        self._queues: Mapping[ReplicaClient, asyncio.Queue[int | None]] = {node: asyncio.Queue() for node in nodes}
+        self._pending_counts: dict[int, int] = {}  # number of nodes that still need each segment
+
+    def add(self, number: int) -> None:
+        self._pending_counts[number] = len(self._queues)
+        for queue in self._queues.values():
+            queue.put_nowait(number)
+
+    @asynccontextmanager
+    async def uploading(self) -> AsyncIterator[None]:
+        """Send segments in the background while the block runs. On exit, wait until all have been sent."""
+        async with asyncio.TaskGroup() as group:
+            for node in self._queues:
+                group.create_task(self._upload_to(node))
+            yield
+            for queue in self._queues.values():
+                queue.put_nowait(None)
+
+    async def _upload_to(self, node: ReplicaClient) -> None:
+        while (number := await self._queues[node].get()) is not None:
+            part = self._spool / str(number)
+            try:
+                if node.id not in self.failed:
+                    await node.send_segment(self._sync_id, number, part)
+            except TRANSFER_ERRORS as error:
+                self.failed[node.id] = error
+                if len(self.failed) == len(self._queues):
+                    raise all_replicas_failed_error(self.failed) from None
+            self._pending_counts[number] -= 1
+            if not self._pending_counts[number]:
+                part.unlink()
+
+
+def describe_errors(error: BaseException) -> str:
+    return "; ".join(str(one) or type(one).__name__ for one in leaf_exceptions(error))
+
+
+def all_replicas_failed_error(failed: Mapping[str, Exception]) -> ShoalError:
+    return Unavailable("; ".join(f"node {id}: {describe_errors(error)}" for id, error in failed.items()))

@@ -1,0 +1,127 @@
+"""Quiesces a volume for replication and backups, by freezing its writers and running the user's hooks."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from datetime import datetime
+
+from common.errors import NotFound, Unavailable
+from common.model import Task, VolumeHomeSpec
+from common.specs.volume_labels import LABEL_PREFIX, SLOT_TEMPLATE
+from worker.engine.bundle.exec_spec import ExecRequest
+from worker.engine.container.container import TASK_LABEL, Container
+from worker.engine.lifecycle.commands import run_container_command
+from worker.engine.lifecycle.freezer import MAX_FREEZE_SECONDS, freeze_containers
+from worker.host.node import Engine
+
+
+@asynccontextmanager
+async def quiesced(engine: Engine, name: str) -> AsyncIterator[list[Container]]:
+    """Freeze the volume's writers and block new ones while the block runs. Yield the frozen containers. Raises Unavailable."""
+    async with AsyncExitStack() as stack:
+        # a fixed lock order prevents deadlocks
+        users = sorted(find_writers(engine, name), key=lambda container: container.id)
+        for container in users:
+            await stack.enter_async_context(container.lock)
+        await stack.enter_async_context(engine.volumes.lock_volume(name))
+        writers = [container for container in find_writers(engine, name) if container.running and not container.paused]
+        if any(container not in users for container in writers):
+            raise Unavailable(f"a container began to use volume {name} just now: try again")
+        try:
+            async with freeze_containers(writers):
+                yield writers
+        except TimeoutError:
+            raise Unavailable(
+                f"volume {name} was not copied: it changes so much that its containers would have to stand still for more than "
+                f"{MAX_FREEZE_SECONDS} seconds. Try again when less is written, or stop them meanwhile"
+            ) from None
+
+
+@asynccontextmanager
+async def copy_hooks(engine: Engine, spec: VolumeHomeSpec, tasks: Mapping[str, Task]) -> AsyncIterator[None]:
+    """Run the volume's pre-copy (`before`) hooks, then the block, then its post-copy (`behind`) hooks, even after a failure.
+
+    `tasks` holds this node's tasks by ID. Raises Unavailable.
+    """
+    writers = [container for container in find_writers(engine, spec.name) if container.running]
+    before = _find_hook_commands(writers, tasks, spec.name, "before") if spec.before else []
+    behind = _find_hook_commands(writers, tasks, spec.name, "behind") if spec.behind else []
+    try:
+        await _run_hooks(engine, before, "before")
+        yield
+    finally:
+        await _run_hooks(engine, behind, "behind")
+
+
+def _find_hook_commands(
+    writers: Sequence[Container], tasks: Mapping[str, Task], volume: str, hook: str
+) -> list[tuple[Container, list[str]]]:
+    """Pair each writer with the command that its own task spec declares for the volume.
+
+    A command from another service must never run here: its author might not be allowed to enter this container.
+    """
+    declared = (
+        (writer, _read_hook_command(tasks.get(writer.labels.get(TASK_LABEL, "")), volume, hook)) for writer in writers
+    )
+    commands = [(writer, command) for writer, command in declared if command]
+    if writers and not commands:
+        raise Unavailable(
+            f"no container that writes to volume {volume} declares its {hook} command: set {LABEL_PREFIX}{hook} on the mount of the "
+            "service that writes to it, or replace that service's tasks with `shoal service update --force`"
+        )
+    return commands
+
+
+def _read_hook_command(task: Task | None, volume: str, hook: str) -> list[str]:
+    if task is None or task.spec is None or task.spec.container_spec is None:
+        return []
+    for mount in task.spec.container_spec.mounts:
+        if mount.volume_options and SLOT_TEMPLATE.sub(str(task.slot), mount.source) == volume:
+            with suppress(ValueError):  # a label from before the release that introduced these commands
+                if command := shlex.split(mount.volume_options.labels.get(f"{LABEL_PREFIX}{hook}", "")):
+                    return command
+    return []
+
+
+async def _run_hooks(engine: Engine, commands: Sequence[tuple[Container, list[str]]], what: str) -> None:
+    for container, command in commands:
+        if problem := await run_container_command(engine.execs, container, ExecRequest(cmd=command)):
+            raise Unavailable(f"command {shlex.join(command)!r} ({what}) in container {container.name} {problem}")
+
+
+async def release_volume(engine: Engine, name: str) -> None:
+    """Release the holds of containers that were created but never started, so that the volume can be renamed or moved.
+
+    A container holds a volume from creation until it exits, so one whose task was canceled before it started would hold it
+    forever.
+    """
+    for id in engine.volumes.users(name):
+        try:
+            container = engine.containers.get(id)
+        except NotFound:  # the holder is a sync, a backup or a deleted container
+            continue
+        if container.state.status == "created":
+            async with container.lock:
+                if not container.active:
+                    await engine.volumes.deactivate(name, container.id)
+
+
+def has_writer_since(engine: Engine, name: str, since: datetime) -> bool:
+    """Return whether a container with write access to the volume is running, or was started at or after `since`."""
+    users = find_writers(engine, name)
+    return any(user.running or (user.state.started_at is not None and user.state.started_at >= since) for user in users)
+
+
+def find_writers(engine: Engine, name: str) -> list[Container]:
+    """Return all containers, running or not, with write access to the volume, including through a bind mount."""
+    folder = engine.volumes.get(name).mountpoint
+    return [
+        container
+        for container in engine.containers.list()
+        if any(
+            point.rw and (point.name == name if point.type == "volume" else f"{point.source}/".startswith(f"{folder}/"))
+            for point in container.record.mounts
+        )
+    ]

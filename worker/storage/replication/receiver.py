@@ -1,0 +1,124 @@
+"""Serves a replica node's side of the replication protocol on the peer port. Only the volume's assigned primary may call it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import suppress
+
+import msgspec
+from aiohttp import web
+
+from common.api import http
+from common.errors import Conflict, Forbidden, InvalidArgument
+from common.identity.tls import Peer
+from common.model import VolumeHome
+from common.net.keepalive import enable_keepalive
+from worker.engine.container.waiters import RecurringEvent
+from worker.images.p2p.server import PeerRoute
+from worker.storage.replication.manifest import FINGERPRINT_KEY_SIZE
+from worker.storage.replication.replica_store import ReplicaStore, SyncCommit
+
+REPLICATION_PATH = "/shoal/v1/copies/"
+_VOLUME_PATH = REPLICATION_PATH + "{name}"
+_SYNC_PATH = _VOLUME_PATH + "/{run:[0-9a-f]{16}}"
+_MAX_COMMIT_SIZE = 1 << 20  # bytes
+_ASSIGNMENT_WAIT_TIMEOUT = 2.0  # seconds to wait for a placement that the primary received first
+
+
+class ReplicaStateResponse(msgspec.Struct):
+    """Identifies the snapshot that a replica holds. `id` is "" if the replica is incomplete."""
+
+    id: str
+
+
+class ReplicaReceiver:
+    """Handles sync requests from primaries.
+
+    `home` returns a volume's placement if this node should hold a replica of it, otherwise None. `told` fires when placements
+    change.
+    """
+
+    def __init__(
+        self,
+        shelf: ReplicaStore,
+        home: Callable[[str], VolumeHome | None],
+        told: RecurringEvent[None],
+        changed: Callable[[], None],
+    ) -> None:
+        self._placements_changed = told
+        self._replica_store = shelf
+        self._get_placement = home
+        self._on_commit = changed
+
+    def routes(self) -> Sequence[PeerRoute]:
+        return (
+            PeerRoute("GET", _VOLUME_PATH, self._handle_state),
+            PeerRoute("POST", f"{_VOLUME_PATH}/list", self._handle_manifest),
+            PeerRoute("PUT", _SYNC_PATH + "/{number:[1-9][0-9]{0,8}}", self._handle_segment),
+            PeerRoute("POST", _SYNC_PATH, self._handle_commit),
+        )
+
+    def _authorize(self, request: web.Request, peer: Peer) -> str:
+        """Check that the caller is the primary, and return the volume name. Raises Forbidden."""
+        name = request.match_info["name"]
+        require_primary(name, self._get_placement(name), peer.node_id)
+        if request.transport is not None and (connection := request.transport.get_extra_info("socket")) is not None:
+            enable_keepalive(connection)  # keepalive: a primary that dies mid-request would hold the lock for hours
+        return name
+
+    async def _handle_state(self, request: web.Request, peer: Peer) -> web.Response:
+        """Return the replica's snapshot ID. This is the first request of every sync."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_ASSIGNMENT_WAIT_TIMEOUT):
+                while (home := self._get_placement(request.match_info["name"])) is None or home.node_id != peer.node_id:
+                    await self._placements_changed.next_occurrence()
+        name = self._authorize(request, peer)
+        async with self._replica_store.locks[name]:
+            kept = await self._replica_store.prepare_for_sync(name)
+        return http.json_response(ReplicaStateResponse(kept.id if kept else ""))
+
+    async def _handle_manifest(self, request: web.Request, peer: Peer) -> web.StreamResponse:
+        name, key = self._authorize(request, peer), await request.read()
+        if len(key) != FINGERPRINT_KEY_SIZE:
+            raise InvalidArgument(f"a key of {FINGERPRINT_KEY_SIZE} bytes is needed")
+        async with self._replica_store.locks[name]:
+            return await http.stream_response(
+                request, self._replica_store.stream_manifest(name, key), "application/octet-stream", whole=True
+            )
+
+    async def _handle_segment(self, request: web.Request, peer: Peer) -> web.Response:
+        name, run, number = self._authorize(request, peer), request.match_info["run"], int(request.match_info["number"])
+        if request.content_length is None:
+            raise InvalidArgument("the length of the body is missing")
+        async with self._replica_store.locks[name]:
+            await self._replica_store.add_segment(name, run, number, request.content_length, _iter_body(request))
+        return http.empty_response()
+
+    async def _handle_commit(self, request: web.Request, peer: Peer) -> web.Response:
+        name, body = self._authorize(request, peer), await http.read_large_body(request, _MAX_COMMIT_SIZE)
+        try:
+            commit = msgspec.json.decode(body, type=SyncCommit)
+        except msgspec.MsgspecError as error:
+            raise InvalidArgument(f"the end of a copy cannot be read: {error}") from None
+        async with self._replica_store.locks[name]:
+            home = self._get_placement(name)
+            if home is None or home.number != commit.kept.number:
+                raise Conflict(f"volume {name} has another home by now", ("volume", name))
+            await self._replica_store.commit(name, request.match_info["run"], commit)
+        self._on_commit()
+        return http.empty_response()
+
+
+def require_primary(name: str, home: VolumeHome | None, node_id: str) -> None:
+    """Raise Forbidden unless `home` names `node_id` as the volume's primary."""
+    if home is None or home.node_id != node_id:
+        raise Forbidden(
+            f"node {node_id} cannot send a copy of volume {name} here: managers have not named it as the volume's home",
+            ("node", node_id),
+        )
+
+
+async def _iter_body(request: web.Request) -> AsyncIterator[bytes]:
+    async for chunk in request.content.iter_any():
+        yield chunk

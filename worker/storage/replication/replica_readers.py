@@ -1,0 +1,42 @@
+"""Lets backups read local replicas. A replica stays locked while it is read, but promotion interrupts the reader."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from datetime import datetime
+from pathlib import Path
+
+from common.errors import Unavailable
+from worker.storage.replication.replica_store import ReplicaStore
+
+
+class ReplicaReaders:
+    def __init__(self, shelf: ReplicaStore) -> None:
+        self._replica_store = shelf
+        self._cancel_scopes: dict[str, asyncio.Timeout] = {}
+
+    @asynccontextmanager
+    async def open(self, name: str, since: datetime) -> AsyncIterator[Path]:
+        """Lock the replica and yield its directory. Raises Unavailable if it is older than `since`, or if the read is interrupted."""
+        async with self._replica_store.locks[name]:
+            kept = await self._replica_store.prepare_for_sync(name)
+            if kept is None or kept.taken < since:
+                raise Unavailable(f"the copy of volume {name} is too old", ("volume", name))
+            try:
+                async with asyncio.timeout(None) as limit:
+                    self._cancel_scopes[name] = limit
+                    yield self._replica_store.data_dir(name)
+            except TimeoutError:
+                if not limit.expired():
+                    raise
+                raise Unavailable(f"the copy of volume {name} is needed for a task", ("volume", name)) from None
+            finally:
+                del self._cancel_scopes[name]
+
+    def interrupt_unless(self, is_free: Callable[[str], bool]) -> None:
+        """Interrupt the readers of every replica for which `is_free` returns False."""
+        for name, limit in self._cancel_scopes.items():
+            if not is_free(name) and not limit.expired():
+                limit.reschedule(asyncio.get_running_loop().time())

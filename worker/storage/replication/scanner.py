@@ -1,0 +1,317 @@
+"""Scans a volume that may be changing, writes its manifest, and emits the steps that bring the replicas up to date.
+
+Timestamps do not reveal every change: an mmap write to a page that is already dirty leaves them untouched. The file system is
+therefore synced before a pass, and the next pass rereads every file with a later timestamp. All files are reread on file systems
+without writeback, such as tmpfs, and after the system clock has been stepped.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from worker.runtime.syscalls import syncfs
+from worker.storage.replication.manifest import (
+    BLOCK_SIZE,
+    FINGERPRINT_SIZE,
+    ZERO_FINGERPRINT,
+    BlockFingerprinter,
+    ManifestEntry,
+    ManifestReader,
+    ManifestWriter,
+)
+from worker.storage.replication.steps import Data, Finished, Gone, Hole, Made, SegmentWriter
+from worker.storage.replication.walk import ScanSource, WalkEntry
+
+_READ_SIZE = 64 * BLOCK_SIZE
+_TIMESTAMP_SLACK_NS = 10**9  # ns by which file timestamps may lag the clock
+_CLOCK_STEP_THRESHOLD_NS = 10**8  # ns of drift during a pass that count as a clock step
+_FILE_REPLACED_ERRNOS = (errno.ENOENT, errno.ELOOP, errno.ENXIO, errno.EINVAL)  # the file was removed or replaced
+
+
+class ScanResult(NamedTuple):
+    """Summarizes a pass.
+
+    `steps` is the number of steps emitted, and `size` the total file size in bytes. `still` means that nothing changed during the
+    pass, so it is a consistent snapshot of its start time.
+    """
+
+    steps: int
+    still: bool
+    size: int
+    seconds: float
+
+
+class VolumeScanner:
+    """Performs one pass. `known` is the volume's previous manifest, and `others` are the replicas' manifests."""
+
+    def __init__(self, source: ScanSource, known: Path | None, others: Sequence[Path], spool: SegmentWriter) -> None:
+        self._source = source
+        self._previous_manifest = ManifestReader(known)
+        self._replica_manifests = [ManifestReader(other) for other in others if other != known]
+        self._replica_has_previous = known in others  # at least one replica matches `known`
+        self._segments = spool
+        self._since = 0
+        self._is_consistent = True
+        self._size = 0
+        self._buffer = memoryview(bytearray(_READ_SIZE))
+        self._hardlink_sources: dict[tuple[int, int], bytes] = {}  # first path, by device and inode
+        self._recreated_files: set[bytes] = set()  # files whose hard links must be recreated
+        self._directory_stack: list[tuple[ManifestEntry, bool]] = []  # ancestors, and whether their metadata differs
+        self._dirty_directories: set[bytes] = set()  # directories with a changed child
+        self._last_removed_path = b""
+
+    def run(self, new: Path, key: bytes, *, sync: int | None = None, timeless: bool = False) -> ScanResult:
+        """Scan the source and write the manifest `new`, which `close` then finalizes.
+
+        `sync` is a descriptor whose file system is synced first. `timeless` means that its timestamps do not reveal all writes.
+        """
+        began, ahead, steps = time.monotonic(), _wall_clock_offset(), self._segments.step_count
+        self._since = self._previous_manifest.since
+        if sync is not None:
+            self._since = time.time_ns() - _TIMESTAMP_SLACK_NS
+            syncfs(sync)
+        if timeless:
+            self._since = 0
+        self._fingerprinter = BlockFingerprinter(key)
+        self._manifest_writer = ManifestWriter(new, key)
+        for found in self._source.walk(self._mark_inconsistent):
+            self._visit(found)
+        self._advance_manifests(None)
+        self._leave_directories(None)
+        self._segments.flush()
+        if abs(_wall_clock_offset() - ahead) > _CLOCK_STEP_THRESHOLD_NS:
+            self._since, self._is_consistent = 0, False
+        return ScanResult(self._segments.step_count - steps, self._is_consistent, self._size, time.monotonic() - began)
+
+    def close(self) -> None:
+        """Finalize the manifest and flush it to disk."""
+        self._manifest_writer.close(self._since)
+
+    def _mark_inconsistent(self) -> None:
+        self._is_consistent = False
+
+    def _visit(self, found: WalkEntry) -> None:
+        known, theirs = self._advance_manifests(found.path)
+        self._leave_directories(found.path)
+        try:
+            entry = self._scan_entry(found, known, theirs)
+        except OSError as error:
+            if error.errno not in _FILE_REPLACED_ERRNOS:
+                raise
+            self._is_consistent = False
+            self._mark_parent_dirty(found.path)
+            self._segments.add(Gone(found.path))
+            return
+        self._size += entry.size
+        self._is_consistent = self._is_consistent and entry.changed < self._since
+        self._manifest_writer.add(entry)
+
+    def _scan_entry(
+        self, found: WalkEntry, known: ManifestEntry | None, theirs: Sequence[ManifestEntry | None]
+    ) -> ManifestEntry:
+        first = self._find_hardlink_source(found, known)
+        entry = known if known is not None and self._is_unchanged(known, first, found.status) else None
+        if (
+            entry is not None
+            and self._replica_has_previous
+            and not (self._replica_manifests or first or entry.is_directory)
+        ):
+            return entry  # fast path for unchanged files
+        is_file = entry.is_file if entry is not None else not first and _is_regular_file(found)
+        if is_file and (
+            entry is None or any(not their or their.marks != entry.marks or their.first for their in theirs)
+        ):
+            return self._diff_file(found, theirs)
+        if entry is None:
+            entry = replace(self._source.read_entry(found), first=first)
+        if entry.is_directory:
+            self._enter_directory(entry, theirs)
+        else:
+            self._diff_metadata(entry, theirs)
+        return entry
+
+    def _is_unchanged(self, known: ManifestEntry, first: bytes, status: os.stat_result | None) -> bool:
+        if status is None:
+            return True
+        same = (known.inode, known.changed, known.first) == (status.st_ino, status.st_ctime_ns, first)
+        return same and known.changed < self._previous_manifest.since
+
+    def _find_hardlink_source(self, found: WalkEntry, known: ManifestEntry | None) -> bytes:
+        """Return the path at which the walk first saw this inode, or b"" if this is the first."""
+        if found.status is None:
+            return known.first if known is not None else b""
+        if found.status.st_nlink == 1 or not _is_regular_file(found):
+            return b""
+        first = self._hardlink_sources.setdefault((found.status.st_dev, found.status.st_ino), found.path)
+        return first if first != found.path else b""
+
+    # -- comparison with the replicas
+
+    def _advance_manifests(self, path: bytes | None) -> tuple[ManifestEntry | None, list[ManifestEntry | None]]:
+        """Return the previous entry for `path` and each replica's entry. Emit removals for the replica entries that were skipped."""
+        passed, known = self._previous_manifest.advance_to(path)
+        theirs = []
+        if self._replica_has_previous:
+            theirs.append(known)
+            self._emit_removals(passed)
+        for other in self._replica_manifests:
+            passed, their = other.advance_to(path)
+            theirs.append(their)
+            self._emit_removals(passed)
+        return known, theirs
+
+    def _emit_removals(self, passed: Sequence[ManifestEntry]) -> None:
+        for entry in passed:
+            if not self._last_removed_path or not entry.path.startswith(self._last_removed_path + b"/"):
+                self._last_removed_path = entry.path
+                self._mark_parent_dirty(entry.path)
+                self._segments.add(Gone(entry.path))
+
+    def _mark_parent_dirty(self, path: bytes) -> None:
+        self._dirty_directories.add(path.rpartition(b"/")[0])
+
+    def _emit_create(self, entry: ManifestEntry, *, anew: bool = False) -> None:
+        self._mark_parent_dirty(entry.path)
+        self._segments.add(Made(_strip_manifest_fields(entry), anew))
+
+    def _diff_metadata(self, entry: ManifestEntry, theirs: Sequence[ManifestEntry | None]) -> None:
+        """Emit the steps for a link, a special file, or a regular file whose content is unchanged."""
+        if (
+            any(their is None or _immutable_attributes(their) != _immutable_attributes(entry) for their in theirs)
+            or entry.first in self._recreated_files
+        ):
+            self._emit_create(entry)
+        elif entry.first or all(their is not None and their.metadata() == entry.metadata() for their in theirs):
+            return
+        if not entry.first:
+            self._segments.add(Finished(_strip_manifest_fields(entry)))
+
+    def _enter_directory(self, entry: ManifestEntry, theirs: Sequence[ManifestEntry | None]) -> None:
+        if any(their is None or not their.is_directory for their in theirs):
+            self._emit_create(entry)
+        self._directory_stack.append(
+            (entry, any(their is None or their.metadata() != entry.metadata() for their in theirs))
+        )
+
+    def _leave_directories(self, path: bytes | None) -> None:
+        """Set the metadata of each directory that the walk has left. This comes last because creating a child changes the mtime."""
+        while self._directory_stack and (path is None or not _is_beneath(path, self._directory_stack[-1][0].path)):
+            entry, differs = self._directory_stack.pop()
+            if differs or entry.path in self._dirty_directories:
+                self._segments.add(Finished(_strip_manifest_fields(entry)))
+            self._dirty_directories.discard(entry.path)
+
+    # -- content
+
+    def _diff_file(self, found: WalkEntry, theirs: Sequence[ManifestEntry | None]) -> ManifestEntry:
+        file, entry = self._source.open(found)
+        try:
+            if any(their is None or not their.is_file for their in theirs):
+                self._emit_create(entry, anew=any(their is not None and their.first for their in theirs))
+                self._recreated_files.add(entry.path)
+            before = self._segments.step_count
+            marks = [their.marks if their is not None and their.is_file else b"" for their in theirs]
+            entry = self._diff_content(file, entry, marks)
+            if self._segments.step_count > before or any(
+                their is None or their.metadata() != entry.metadata() for their in theirs
+            ):
+                self._segments.add(Finished(_strip_manifest_fields(entry)))
+            return entry
+        finally:
+            os.close(file)
+
+    def _diff_content(self, file: int, entry: ManifestEntry, theirs: Sequence[bytes]) -> ManifestEntry:
+        """Emit the blocks that differ. Return the entry with its fingerprints and the size that was actually read."""
+        found, position = bytearray(), 0
+        sparse = os.fstat(file).st_blocks * 512 < entry.size
+        while position < entry.size:
+            empty = _hole_length(file, position, entry.size) if sparse else 0
+            view = self._buffer[: 0 if empty else os.preadv(file, [self._buffer], position)]
+            if not (empty or view):
+                break
+            blocks = range(0, len(view), BLOCK_SIZE)
+            marks = (
+                ZERO_FINGERPRINT * -(-empty // BLOCK_SIZE)
+                if empty
+                else b"".join(self._fingerprinter.fingerprint(view[at : at + BLOCK_SIZE]) for at in blocks)
+            )
+            begin = len(found)
+            self._emit_changed_blocks(
+                entry.path,
+                position,
+                empty or len(view),
+                marks,
+                [_slice_fingerprints(their, begin, len(marks)) for their in theirs],
+                view,
+            )
+            found += marks
+            position += empty or len(view)
+            if view and len(view) < _READ_SIZE:
+                break
+        return replace(entry, marks=bytes(found), size=position)
+
+    def _emit_changed_blocks(
+        self, path: bytes, position: int, length: int, marks: bytes, theirs: Sequence[bytes], view: memoryview
+    ) -> None:
+        """Emit the blocks that any replica lacks, merging adjacent blocks into one step."""
+        if all(their == marks for their in theirs):
+            return
+        begin, kind = 0, None
+        for at in range(0, len(marks) + FINGERPRINT_SIZE, FINGERPRINT_SIZE):
+            mark = marks[at : at + FINGERPRINT_SIZE]
+            differs = mark and any(their[at : at + FINGERPRINT_SIZE] != mark for their in theirs)
+            now = None if not differs else Hole if mark == ZERO_FINGERPRINT else Data
+            if now is kind:
+                continue
+            place, end = begin // FINGERPRINT_SIZE * BLOCK_SIZE, min(at // FINGERPRINT_SIZE * BLOCK_SIZE, length)
+            if kind is Hole:
+                self._segments.add(Hole(path, position + place, end - place))
+            elif kind is Data:
+                self._segments.add(Data(path, position + place, end - place), view[place:end])
+            begin, kind = at, now
+
+
+def _is_regular_file(found: WalkEntry) -> bool:
+    return found.status is not None and stat.S_ISREG(found.status.st_mode)
+
+
+def _wall_clock_offset() -> int:
+    """Return the wall clock's offset from CLOCK_BOOTTIME in ns. It changes when the clock is stepped."""
+    return time.time_ns() - time.clock_gettime_ns(time.CLOCK_BOOTTIME)
+
+
+def _strip_manifest_fields(entry: ManifestEntry) -> ManifestEntry:
+    return replace(entry, marks=b"", inode=0, changed=0)
+
+
+def _immutable_attributes(entry: ManifestEntry) -> tuple[object, ...]:
+    """Return the attributes that cannot be changed without recreating the object."""
+    return entry.file_type, entry.first, entry.target, entry.device
+
+
+def _is_beneath(path: bytes, folder: bytes) -> bool:
+    return not folder or path.startswith(folder + b"/")
+
+
+def _slice_fingerprints(marks: bytes, begin: int, length: int) -> bytes:
+    """Return a slice of the fingerprints, treating blocks past the end of the file as holes."""
+    return marks[begin : begin + length].ljust(length, b"\0")
+
+
+def _hole_length(file: int, position: int, size: int) -> int:
+    """Return the length of the hole at `position`, rounded down to whole blocks unless it extends to the end of the file."""
+    try:
+        data = os.lseek(file, position, os.SEEK_DATA)
+    except OSError as error:
+        if error.errno != errno.ENXIO:
+            raise
+        return size - position
+    return (data - position) // BLOCK_SIZE * BLOCK_SIZE

@@ -1,0 +1,131 @@
+"""Defines replication steps, the operations that update a replica, and the size-limited segment files that carry them.
+
+Each step states a result instead of a relative change, so steps can be replayed after a crash.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import BinaryIO
+
+import msgspec
+
+from common.errors import NoSpace
+from worker.storage.replication.manifest import ManifestEntry
+
+SEGMENT_SIZE = 64 << 20  # bytes
+MAX_PENDING_SEGMENTS = 4  # backpressure limit for the writer
+_LENGTH = struct.Struct(">I")
+_DISK_RESERVE = 1 << 30  # bytes kept free, capped at 5% of the disk
+_BACKPRESSURE_POLL_INTERVAL = 0.02
+
+
+class Step(msgspec.Struct, frozen=True, array_like=True, tag=True):
+    pass
+
+
+class Gone(Step, frozen=True, array_like=True):
+    """Removes `path`."""
+
+    path: bytes
+
+
+class Made(Step, frozen=True, array_like=True):
+    """Creates an object of the entry's type. `anew` forces a new inode, because the existing one may have other hard links."""
+
+    entry: ManifestEntry
+    anew: bool = False
+
+
+class Data(Step, frozen=True, array_like=True):
+    """Writes the `length` bytes that follow this step in the segment to `path`, at `offset`."""
+
+    path: bytes
+    offset: int
+    length: int
+
+
+class Hole(Step, frozen=True, array_like=True):
+    path: bytes
+    offset: int
+    length: int
+
+
+class Finished(Step, frozen=True, array_like=True):
+    """Sets the entry's size, owner, mode, extended attributes and timestamps."""
+
+    entry: ManifestEntry
+
+
+AnyStep = Gone | Made | Data | Hole | Finished
+
+
+class SegmentWriter:
+    """Writes steps to segment files named 1, 2, … and calls `ready` with the number of each completed segment.
+
+    While `backpressure` is set, it blocks when too many segments are waiting to be sent.
+    """
+
+    def __init__(self, folder: Path, ready: Callable[[int], None]) -> None:
+        self.backpressure = True
+        self.segment_count = 0
+        self.step_count = 0
+        self._directory = folder
+        self._on_segment_ready = ready
+        self._encoder = msgspec.msgpack.Encoder()
+        self._file: BinaryIO | None = None
+        self._size = 0
+
+    def add(self, step: AnyStep, data: memoryview | None = None) -> None:
+        file = self._file or self._open_segment()
+        head = self._encoder.encode(step)
+        file.write(_LENGTH.pack(len(head)))
+        file.write(head)
+        self._size += len(head)
+        self.step_count += 1
+        if data is not None:
+            file.write(data)
+            self._size += len(data)
+        if self._size >= SEGMENT_SIZE:
+            self.flush()
+
+    def flush(self) -> None:
+        """Complete the current segment, if one is open."""
+        if self._file is not None:
+            self._file.close()
+            self._file = None
+            self._on_segment_ready(self.segment_count)
+
+    def _open_segment(self) -> BinaryIO:
+        while self.backpressure and len(os.listdir(self._directory)) >= MAX_PENDING_SEGMENTS:
+            time.sleep(_BACKPRESSURE_POLL_INTERVAL)
+        require_free_space(self._directory)
+        self.segment_count += 1
+        self._size = 0
+        self._file = (self._directory / str(self.segment_count)).open("xb", buffering=1 << 20)
+        return self._file
+
+
+def require_free_space(folder: Path, size: int = 0, what: str = "a copy of the volume") -> None:
+    """Raise NoSpace if writing `size` more bytes would use the disk space reserved for services."""
+    found = os.statvfs(folder)
+    free = found.f_bavail * found.f_frsize
+    if free - size < reserved_bytes(found):
+        raise NoSpace(f"the disk has {free >> 20} MiB left, too few for {what}: free some space")
+
+
+def reserved_bytes(disk: os.statvfs_result) -> int:
+    """Return the number of bytes that replication must leave free."""
+    return min(_DISK_RESERVE, disk.f_blocks * disk.f_frsize // 20)
+
+
+def read_steps(path: Path) -> Iterator[tuple[AnyStep, BinaryIO]]:
+    """Yield each step with the file positioned at its payload, which the caller must consume."""
+    decoder = msgspec.msgpack.Decoder(AnyStep)
+    with path.open("rb", buffering=1 << 20) as file:
+        while head := file.read(_LENGTH.size):
+            yield decoder.decode(file.read(_LENGTH.unpack(head)[0])), file

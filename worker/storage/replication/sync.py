@@ -1,0 +1,243 @@
+"""Runs one sync, in which the primary sends each replica the changes that it is missing.
+
+The first passes compare and send data while containers keep writing. The writers are then frozen for a final pass, which writes
+only to the local disk. The freeze is skipped if there were no concurrent writes, and no data is sent if nothing changed.
+
+    volumes/<volume>/lists/<id>    manifest of snapshot <id>, kept while any replica holds that snapshot
+    volumes/<volume>/spool/        segments waiting to be sent
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Callable, Mapping, Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import NamedTuple
+
+import aiohttp
+
+from common.errors import ShoalError, Unavailable, leaf_exceptions
+from common.ids import hex_id
+from common.model import Task, VolumeHome
+from worker.engine.lifecycle.freezer import MAX_FREEZE_SECONDS
+from worker.host.host import filesystem_type
+from worker.host.node import Engine
+from worker.images.layout import remove_tree
+from worker.storage.replication.change_check import TreeSignature, compute_tree_signature
+from worker.storage.replication.child_client import SEGMENTS_DIR, PassResult, ScannerProcess, start_scanner
+from worker.storage.replication.delivery import (
+    TRANSFER_ERRORS,
+    ReplicaClient,
+    SegmentUploader,
+    all_replicas_failed_error,
+    describe_errors,
+)
+from worker.storage.replication.manifest import FINGERPRINT_KEY_SIZE, read_manifest_header
+from worker.storage.replication.quiesce import copy_hooks, has_writer_since, quiesced
+from worker.storage.replication.replica_store import ReplicaMetadata, SyncCommit
+from worker.volumes.base import labels_for_replica
+
+MANIFESTS_DIR, SPOOL_DIR = "lists", "spool"
+_UNRELIABLE_MTIME_FILESYSTEMS = ("tmpfs", "ramfs")  # mmap writes never update timestamps on these
+_SHORT_PASS_DURATION = 1.0  # seconds; a pass this short is followed by the final pass
+_CONVERGENCE_RATIO = 0.7  # live passes continue only while each takes less than this share of the previous one
+_MAX_LIVE_PASSES = 4
+# give up if a live pass exceeds this multiple of the freeze limit: a frozen pass is not that much faster
+_MAX_FROZEN_SPEEDUP = 2
+
+
+class SyncResult(NamedTuple):
+    """Describes a finished sync.
+
+    `taken` is the snapshot time, `size` the volume's size in bytes, `failed` the errors by node ID, and `before` the volume's
+    signature when the sync started.
+    """
+
+    taken: datetime
+    size: int
+    failed: Mapping[str, Exception]
+    before: TreeSignature | None
+
+
+class VolumeSync:
+    """Performs one sync of a volume for which this node is the primary.
+
+    `last` is the result of the previous sync since the daemon started, if any. `awaited` means that services are down until it
+    finishes.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        home: VolumeHome,
+        nodes: Sequence[ReplicaClient],
+        get_tasks: Callable[[], Mapping[str, Task]],
+        last: SyncResult | None = None,
+        *,
+        awaited: bool = False,
+    ) -> None:
+        self._previous_result = last
+        self._blocks_services = awaited
+        self._engine = engine
+        self._name = name = home.spec.name
+        self._spec = home.spec
+        self._epoch = home.number
+        self._nodes = nodes
+        self._get_tasks = get_tasks
+        info = engine.volumes.get(name)
+        self._data_dir = Path(info.mountpoint)
+        self._labels = labels_for_replica(info)
+        self._manifests_dir, self._spool_dir = self._data_dir.parent / MANIFESTS_DIR, self._data_dir.parent / SPOOL_DIR
+        self._snapshot_ids: dict[str, str] = {}  # by node ID
+        self._failed: dict[str, Exception] = {}
+        self._pass_boundaries: list[int] = []
+        self.frozen_seconds = 0.0  # counted even if the sync fails
+        self.hook_seconds = 0.0  # time spent in pre-copy hooks
+
+    async def run(self) -> SyncResult:
+        """Sync the replicas. Raises ShoalError or OSError if none of them was updated."""
+        try:
+            return await self._sync()
+        except (aiohttp.ClientError, TimeoutError, ShoalError, ExceptionGroup) as error:
+            causes = [*leaf_exceptions(error)]
+            if any(not isinstance(cause, TRANSFER_ERRORS) for cause in causes):
+                raise
+            if any(type(cause) is ShoalError for cause in causes):
+                await remove_tree(self._manifests_dir)  # a manifest may be corrupt: force a full comparison next time
+            raise next(
+                (cause for cause in causes if isinstance(cause, ShoalError)), Unavailable(describe_errors(error))
+            ) from None
+
+    async def _sync(self) -> SyncResult:
+        await remove_tree(self._spool_dir)
+        for folder in (self._manifests_dir, self._spool_dir):
+            folder.mkdir(mode=0o700, exist_ok=True)
+        now, before = datetime.now(UTC), await asyncio.to_thread(compute_tree_signature, self._data_dir)
+        known = find_newest_manifest(self._manifests_dir)
+        since, key = read_manifest_header(known) if known else (0, os.urandom(FINGERPRINT_KEY_SIZE))
+        bases = {node: base for node in self._nodes if (base := await self._get_replica_manifest(node, key))}
+        if not bases:
+            raise all_replicas_failed_error(self._failed)
+        if known and {*bases.values()} == {known} and self._is_unchanged(before, since):
+            assert self._previous_result is not None
+            await self._commit([*bases], self._build_metadata(known.name, now, self._previous_result.size))
+            return self._previous_result._replace(taken=now, failed=self._failed)
+        run = hex_id()[:16]
+        delivery = SegmentUploader(run, self._spool_dir / SEGMENTS_DIR, [*bases])
+        timeless = await asyncio.to_thread(filesystem_type, self._data_dir) in _UNRELIABLE_MTIME_FILESYSTEMS
+        others = [*dict.fromkeys(bases.values())]
+        async with (
+            start_scanner(
+                self._data_dir,
+                known,
+                others,
+                self._spool_dir,
+                key,
+                delivery.add,
+                timeless=timeless,
+                awaited=self._blocks_services,
+            ) as look,
+            delivery.uploading(),
+        ):
+            taken, seen = await self._run_passes(look)
+        self._failed |= delivery.failed
+        os.rename(self._manifests_dir / f".pass{len(self._pass_boundaries) - 1}", self._manifests_dir / run)
+        await self._commit(
+            [node for node in bases if node.id not in self._failed], self._build_metadata(run, taken, seen.size)
+        )
+        return SyncResult(taken, seen.size, self._failed, before)
+
+    def _is_unchanged(self, before: TreeSignature | None, since: int) -> bool:
+        """Return whether the scan can be skipped. It cannot if there is a pre-copy hook, because the hook may write to the volume."""
+        same = self._previous_result is not None and before is not None and before == self._previous_result.before
+        return same and before is not None and before.newest < since and not self._spec.before
+
+    def _build_metadata(self, id: str, taken: datetime, size: int) -> ReplicaMetadata:
+        return ReplicaMetadata(id=id, number=self._epoch, taken=taken, size=size, labels=dict(self._labels))
+
+    async def _get_replica_manifest(self, node: ReplicaClient, key: bytes) -> Path | None:
+        """Return the manifest of the node's replica, fetching it if it is not stored locally. Return None if the node fails."""
+        try:
+            self._snapshot_ids[node.id] = state = await node.get_snapshot_id()
+            if state and (known := self._manifests_dir / state).exists():
+                return known
+            their = self._manifests_dir / f".{node.id}"
+            await node.fetch_manifest(key, their)
+            return their
+        except TRANSFER_ERRORS as error:
+            self._failed[node.id] = error
+            return None
+
+    async def _run_passes(self, look: ScannerProcess) -> tuple[datetime, PassResult]:
+        """Run all passes. Return the snapshot time and the result of the last pass."""
+        taken, seen = await self._run_live_pass(look)
+        if self._blocks_services and not has_writer_since(self._engine, self._name, taken):
+            return taken, seen
+        is_done = not seen.steps or seen.still or not self._spec.pause
+        if is_done and not self._spec.before:
+            return taken, seen
+        longest = float("inf")
+        while (
+            _SHORT_PASS_DURATION < seen.seconds < longest * _CONVERGENCE_RATIO
+            and len(self._pass_boundaries) < _MAX_LIVE_PASSES
+        ):
+            longest = seen.seconds
+            _, seen = await self._run_live_pass(look)
+        began = time.monotonic()
+        async with copy_hooks(self._engine, self._spec, self._get_tasks()):
+            self.hook_seconds = time.monotonic() - began
+            return await (self._run_frozen_pass(look, seen) if self._spec.pause else self._run_live_pass(look))
+
+    async def _run_frozen_pass(self, look: ScannerProcess, last: PassResult) -> tuple[datetime, PassResult]:
+        if last.seconds > _MAX_FROZEN_SPEEDUP * MAX_FREEZE_SECONDS:
+            raise Unavailable(
+                f"volume {self._name} changes so much that its containers would have to stand still for more than {MAX_FREEZE_SECONDS} seconds"
+            )
+        async with quiesced(self._engine, self._name) as writers:
+            taken, began = datetime.now(UTC), time.monotonic()
+            try:
+                await look.start_pass(self._next_manifest_path, urgent=True)
+            finally:
+                self.frozen_seconds = time.monotonic() - began if writers else 0.0
+        return taken, await self._finish_pass(look)
+
+    async def _run_live_pass(self, look: ScannerProcess) -> tuple[datetime, PassResult]:
+        began = datetime.now(UTC)
+        await look.start_pass(self._next_manifest_path)
+        return began, await self._finish_pass(look)
+
+    async def _finish_pass(self, look: ScannerProcess) -> PassResult:
+        seen = await look.finish_pass()
+        self._pass_boundaries.append(seen.parts)
+        return seen
+
+    @property
+    def _next_manifest_path(self) -> Path:
+        return self._manifests_dir / f".pass{len(self._pass_boundaries)}"
+
+    async def _commit(self, nodes: Sequence[ReplicaClient], kept: ReplicaMetadata) -> None:
+        """Commit the snapshot on each node and prune old manifests.
+
+        The new manifest must already be stored, because a node whose response is lost may still have committed.
+        """
+        for node in nodes:
+            try:
+                await node.commit(kept.id, SyncCommit(kept=kept, passes=self._pass_boundaries))
+                self._snapshot_ids[node.id] = kept.id
+            except TRANSFER_ERRORS as error:
+                self._failed[node.id] = error
+        for old in self._manifests_dir.iterdir():
+            if old.name not in (kept.id, *self._snapshot_ids.values()):
+                old.unlink()
+        if len(self._failed) == len(self._nodes):
+            raise all_replicas_failed_error(self._failed)
+
+
+def find_newest_manifest(lists: Path) -> Path | None:
+    """Return the newest manifest. Any manifest can identify unchanged files, but the newest identifies the most."""
+    return max(
+        (one for one in lists.iterdir() if one.name[0] != "."), key=lambda one: one.stat().st_mtime, default=None
+    )
