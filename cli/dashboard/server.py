@@ -27,7 +27,10 @@ from common.web import dashboard, origin_checks
 from common.web.dashboard import PREFIX, TICKET_PATH
 
 _LISTEN_ADDRESS = "127.0.0.1"
-_TICKET_EXPIRED_MESSAGE = "This address was good once, and for a few minutes. End `shoal dashboard` with Ctrl-C, and start it again for another one."
+_TICKET_EXPIRED_MESSAGE = (
+    "This address was good once, and for a few minutes. "
+    "End `shoal dashboard` with Ctrl-C, and start it again for another one."
+)
 
 Json = dict[str, Any]
 DeploymentCompleter = Callable[[str, Json], tuple[Json, Mapping[str, str]]]

@@ -114,7 +114,8 @@ class WatchSession:
             except TooManyFiles:
                 where = self._rules[number].trigger.where
                 raise CliError(
-                    f"{self._project.compose.location(where)}: {where}: there are more than {MAX_WATCHED_FILES:,} files: name a smaller folder, or what "
+                    f"{self._project.compose.location(where)}: {where}: "
+                    f"there are more than {MAX_WATCHED_FILES:,} files: name a smaller folder, or what "
                     "need not be followed under ignore",
                     EXIT_INVALID_COMPOSE,
                 ) from None

@@ -257,5 +257,6 @@ def check_route_access(asker: Caller, method: str, path: str) -> None:
     if asker.role not in words:
         roles = [role for role in RESTRICTED_ROLES if role in words]
         raise Forbidden(
-            f"user {asker.name} has the role {asker.role}, which may not {describe_endpoint(method, path)}: {' and '.join([*roles, ADMIN])} may"
+            f"user {asker.name} has the role {asker.role}, which may not {describe_endpoint(method, path)}: "
+            f"{' and '.join([*roles, ADMIN])} may"
         )

@@ -37,7 +37,8 @@ def resolve_subids(setting: str, files: tuple[Path, Path] = _FILES) -> Subids | 
     for begin, file, name in zip(found, files, (user, group or user), strict=True):
         if begin is None:
             raise InvalidArgument(
-                f"userns-remap {setting!r}: {name} has no {SUBID_COUNT} ids in {file}: add a line like {name}:100000:{SUBID_COUNT}, or use default"
+                f"userns-remap {setting!r}: {name} has no {SUBID_COUNT} ids in {file}: "
+                f"add a line like {name}:100000:{SUBID_COUNT}, or use default"
             )
     return Subids(found[0] or 0, found[1] or 0)
 

@@ -197,5 +197,6 @@ def _check_grace_period(end: float) -> None:
         raise InvalidArgument("the certificate is still valid: renew with it")
     if over > RENEWAL_GRACE_PERIOD:
         raise Forbidden(
-            f"the node's certificate ended {over.days} days ago, which is more than {RENEWAL_GRACE_PERIOD.days}: let it leave and join again"
+            f"the node's certificate ended {over.days} days ago, "
+            f"which is more than {RENEWAL_GRACE_PERIOD.days}: let it leave and join again"
         )

@@ -13,7 +13,8 @@ import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-import msgspec
+import msgspecfrom functools import partial
+
 import structlog
 
 from common.errors import NoSpace, Unavailable, VersionConflict
@@ -228,9 +229,7 @@ class NodeLiveness:
             await self._store.commit([Put(replace(n, status=status)) for n, status in nodes if n], leading=True)
         except VersionConflict:
             for id, status in found:
-                await self._node_updates.update_unbatched(
-                    id, lambda node, status=status: replace(node, status=status), leading=True
-                )  # type: ignore[misc]
+                await self._node_updates.update_unbatched(id, partial(replace, status=status), leading=True)
 
     def account_for_stalls(self, limit: float) -> None:
         """Restart the grace period if heartbeats may have been missed.

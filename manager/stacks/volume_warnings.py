@@ -20,7 +20,10 @@ def placement_warnings(view: View, services: Mapping[str, ServiceSpec]) -> Itera
         more = f", and {len(reasons) - 1} more" if len(reasons) > 1 else ""
         yield f"{_format_service_names(held)} run{'s' if len(held) == 1 else ''} on one node only: {reasons[0]}{more}"
     if found := [key for key, spec in services.items() if _keeps_anonymous_volumes(spec) and _can_move(spec, nodes)]:
-        yield f"{_format_service_names(found)}: anonymous volumes stay on their node. A task that comes to another node begins with new ones"
+        yield (
+            f"{_format_service_names(found)}: anonymous volumes stay on their node. "
+            "A task that comes to another node begins with new ones"
+        )
 
 
 def _format_service_names(services: Collection[str]) -> str:

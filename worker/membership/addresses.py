@@ -85,7 +85,10 @@ def describe_port_conflict(listen: str) -> str:
     """Return an error message if HOST:PORT is already in use, otherwise ""."""
     if _try_bind(listen) != errno.EADDRINUSE:
         return ""
-    return f"port {split_host_port(listen)[1]} on this machine is in use by another program: end it, or choose another port by --listen-addr"
+    return (
+        f"port {split_host_port(listen)[1]} on this machine is in use by another program: "
+        "end it, or choose another port by --listen-addr"
+    )
 
 
 def _try_bind(listen: str) -> int:

@@ -261,5 +261,6 @@ class SwarmLifecycle:
                 await self._manager.wait_until_up()
         except TimeoutError:
             raise Unavailable(
-                f"the step is done, and the manager is still starting after {MANAGER_START_TIMEOUT:.0f} seconds: `docker info` says when it is there"
+                f"the step is done, and the manager is still starting after {MANAGER_START_TIMEOUT:.0f} seconds: "
+                "`docker info` says when it is there"
             ) from None

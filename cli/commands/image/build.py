@@ -59,7 +59,8 @@ _options = option_group(
         "--build-context", "contexts", multiple=True, type=ValueType("NAME=PLACE", parse_named_context),
         help="Further context for COPY --from=NAME and FROM NAME: a folder, a git repository, docker-image://IMAGE",
     ),
-    field_list("cachefrom", "--cache-from", type=ValueType("image", _parse_cache_from), shape=json.dumps, help="Image whose layers may be reused"),
+    field_list("cachefrom", "--cache-from", type=ValueType("image", _parse_cache_from), shape=json.dumps,
+        help="Image whose layers may be reused"),
     field_option("cgroupparent", "--cgroup-parent", help="Parent cgroup of RUN"),
     grammar.option("--compress", is_flag=True, help="Send the context compressed"),
     field_option("cpuperiod", "--cpu-period", type=int, help="Period of RUN's CPU quota, in microseconds"),
@@ -74,7 +75,8 @@ _options = option_group(
     field_option("memswap", "--memory-swap", type=BYTES, help="Limit of RUN's memory and swap; -1 without limit"),
     field_option("networkmode", "--network", help="Network of RUN: default, none, host or a network's name"),
     field_flag("nocache", "--no-cache", help="Do not use the cache"),
-    field_list("nocachefilter", "--no-cache-filter", shape=_merge_name_lists, help="Stages to build without the cache, separated by commas"),
+    field_list("nocachefilter", "--no-cache-filter", shape=_merge_name_lists,
+        help="Stages to build without the cache, separated by commas"),
     field_option("platform", "--platform", help="Platform of the image, as linux/arm64"),
     grammar.option(
         "--progress", default="auto", type=ValueType("mode", _parse_progress), help="auto, plain, tty or quiet (default auto)"

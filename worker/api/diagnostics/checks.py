@@ -190,7 +190,8 @@ def watchers(_: CheckContext) -> Iterator[Finding]:
                 stack.callback(os.close, inotify.open_instance())
         except OSError:
             text = (
-                f"root's programs, those in containers included, watch files by nearly all of the {kernel_limits.INOTIFY_INSTANCES.current_value} "
+                "root's programs, those in containers included, "
+                f"watch files by nearly all of the {kernel_limits.INOTIFY_INSTANCES.current_value} "
                 "inotify instances that the kernel gives them: the next ones will fail, and so will shoald when it starts again"
             )
             yield Finding(level=ERROR, topic="watchers", text=text, next=kernel_limits.INOTIFY_INSTANCES.remedy())

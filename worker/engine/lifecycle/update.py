@@ -26,7 +26,8 @@ _THROTTLE_FIELDS = (
 )
 PER_DEVICE_FIELDS = ("blkio_weight_device", *_THROTTLE_FIELDS)
 _UPDATABLE_FIELDS = {
-    *PER_DEVICE_FIELDS, "blkio_weight", "cpu_shares", "cpu_period", "cpu_quota", "cpu_realtime_period", "cpu_realtime_runtime", "cpuset_cpus",
+    *PER_DEVICE_FIELDS, "blkio_weight", "cpu_shares", "cpu_period", "cpu_quota", "cpu_realtime_period", "cpu_realtime_runtime",
+    "cpuset_cpus",
     "cpuset_mems", "memory", "memory_reservation", "memory_swap", "nano_cpus", "pids_limit", "ulimits",
 }  # fmt: skip
 

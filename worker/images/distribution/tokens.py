@@ -71,7 +71,7 @@ class RegistryAuthorizer:
         if given.identity_token:
             form = {"grant_type": "refresh_token", "refresh_token": given.identity_token, "service": service}
             form |= {"client_id": CLIENT_ID, "scope": " ".join(filter(None, scopes))}
-            answer = await self._http.plain("POST", realm, data=form)
+            answer = await self._http.send_request("POST", realm, data=form)
         else:
             query = [("service", service), ("client_id", CLIENT_ID), *(("scope", name) for name in scopes if name)]
             if given.username:
@@ -79,7 +79,7 @@ class RegistryAuthorizer:
             if self._offline:
                 query.append(("offline_token", "true"))
             headers = {"Authorization": _basic_auth_header(given)} if given.username else {}
-            answer = await self._http.plain("GET", realm, params=query, headers=headers)
+            answer = await self._http.send_request("GET", realm, params=query, headers=headers)
         found = await _read_token_response(answer, realm)
         self.identity_token = str(found.get("refresh_token") or given.identity_token)
         if not (token := found.get("token") or found.get("access_token")):

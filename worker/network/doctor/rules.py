@@ -71,9 +71,9 @@ class RuleChecks:
                 networks=frozenset(endpoint.network_id for endpoint in record.endpoints),
                 namespace=path,
                 wanted=partial(_return_path_facts, thing, right=True),
-                read=lambda thing=thing, interface=interface: _return_path_facts(
+                read=lambda thing=thing, interface=interface: _return_path_facts(  # type: ignore[misc]
                     thing, right=return_path.is_installed(interface)
-                ),  # type: ignore[misc]
+                ),
                 repair=partial(self._sandboxes.install_return_path, record),
             )
 

@@ -21,7 +21,10 @@ def backup_findings(followed: Mapping[str, ActivePlan], now: float) -> Iterator[
     for name, (plan, saved) in sorted(followed.items()):
         step = f"`shoal volume backup {name}` tries it now, `shoal volume check {plan.to}` tells more of the target"
         if is_overdue(plan, saved, now):
-            text = f"volume {name} was {_format_last_backup(saved.began)}, though it is to be every {_format_interval(backup_interval(plan))}"
+            text = (
+                f"volume {name} was {_format_last_backup(saved.began)}, "
+                f"though it is to be every {_format_interval(backup_interval(plan))}"
+            )
         elif saved.failures >= _WARNING_THRESHOLD or (saved.trouble and not saved.failures):
             text = f"backups of volume {name} to {plan.to} have trouble"
         else:

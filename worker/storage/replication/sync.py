@@ -194,7 +194,8 @@ class VolumeSync:
     async def _run_frozen_pass(self, look: ScannerProcess, last: PassResult) -> tuple[datetime, PassResult]:
         if last.seconds > _MAX_FROZEN_SPEEDUP * MAX_FREEZE_SECONDS:
             raise Unavailable(
-                f"volume {self._name} changes so much that its containers would have to stand still for more than {MAX_FREEZE_SECONDS} seconds"
+                f"volume {self._name} changes so much that its containers would have "
+                f"to stand still for more than {MAX_FREEZE_SECONDS} seconds"
             )
         async with quiesced(self._engine, self._name) as writers:
             taken, began = datetime.now(UTC), time.monotonic()
