@@ -11,10 +11,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import NamedTuple
 
-import msgspecfrom functools import partial
-
+import msgspec
 import structlog
 
 from common.errors import NoSpace, Unavailable, VersionConflict
