@@ -99,9 +99,13 @@ async def serve_user_api(folder: Path, routes: Routes, *, page: bool = False, **
     )
     async with manager() as chief:
         membership: Any = SimpleNamespace(
-            manages=True, alone=False, refusal=str, identity=chief.identity, client_context=lambda: None
+            runs_manager=True,
+            is_standalone=False,
+            no_manager_reason=str,
+            identity=chief.identity,
+            client_context=lambda: None,
         )
-        membership.changed = asyncio.Event().wait
+        membership.wait_for_change = asyncio.Event().wait
         tickets, sign_in = TicketsApi(NoManagers(chief.store)), OidcApi(chief.context, settings)
         app = manager_server.create_local_app(
             [*manager_routes(chief.context), *tickets.routes(), *sign_in.routes()], chief.store
