@@ -188,7 +188,7 @@ def _format_error(files: Sequence[Document], fault: ComposeError) -> str:
 
 def _location(files: Sequence[Document], path: str) -> str:
     found = max(reversed(files), key=lambda file: file.find(path)[0], default=None)
-    return found.place(path) if found else ""
+    return found.location(path) if found else ""
 
 
 def sanitize_project_name(name: str) -> str:
