@@ -1,7 +1,7 @@
-"""The dashboard's page in the wheel and the source archive: built here where there is Node.js, and left out where there is none.
+"""Hatch build hook that adds the dashboard to the wheel and the sdist, building it first if Node.js is available.
 
-A source archive has it built already, so that nobody who installs from one needs Node.js. Editable installations take it from
-dashboard/dist when `make dashboard` has put it there.
+Without Node.js or an existing build, the dashboard is omitted. An sdist contains the built files, so installing from
+one does not require Node.js. Editable installs use dashboard/dist, which `make dashboard` creates.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-// Runs before the first paint, so that a chosen theme does not flash.
+// Runs before the first paint, so that the system theme does not flash before the selected one.
 try {
   const chosen = localStorage.getItem("shoal.theme");
   if (chosen) document.documentElement.dataset.theme = chosen;
 } catch {
-  // Storage is switched off: the system's theme stays.
+  // Storage is disabled: use the system theme.
 }

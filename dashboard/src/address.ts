@@ -1,8 +1,8 @@
-/** Addresses of pages, as `#/services/ID?tab=tasks`. Pure. */
+/** Pure functions that parse and build page URLs such as `#/services/ID?tab=tasks`. */
 
 export interface Place {
   page: string; // "" is the overview
-  rest: string[]; // the path's further parts, decoded
+  rest: string[]; // remaining path segments, decoded
   query: URLSearchParams;
 }
 
@@ -20,7 +20,7 @@ export function parse(hash: string): Place {
   return { page, rest: rest.filter(Boolean), query: new URLSearchParams(query) };
 }
 
-/** The address of a page: `link("services", id)`, `link("logs", {task: id})`. */
+/** Builds a page URL: `link("services", id)`, `link("logs", {task: id})`. */
 export function link(...parts: (string | Record<string, string>)[]): string {
   const path = parts.filter((part) => typeof part === "string").map(encodeURIComponent);
   const query = parts.filter((part) => typeof part !== "string").map((part) => new URLSearchParams(part).toString());

@@ -1,17 +1,17 @@
-/** Requests to the server that the page came from. Every failure is an `ApiError` whose message is a sentence for the user. */
+/** The API client for the server that served the page. Every failure is an `ApiError` with a user-facing message. */
 import { signal } from "@preact/signals";
 import { bearer } from "./token";
 
 export class ApiError extends Error {
   constructor(
     message: string,
-    readonly status: number, // 0: no answer
+    readonly status: number, // 0 if there was no response
   ) {
     super(message);
   }
 }
 
-/** Counts up when the server answers that one has to log in. */
+/** Incremented whenever the server responds that a login is required. */
 export const loggedOut = signal(0);
 
 async function sentence(response: Response): Promise<string> {
@@ -20,12 +20,12 @@ async function sentence(response: Response): Promise<string> {
     const { message } = JSON.parse(text) as { message?: unknown };
     if (typeof message === "string" && message) return message;
   } catch {
-    // Not JSON: the status says more than a foreign page would.
+    // The body is not JSON. The status is more useful than a third-party error page.
   }
   return `The server answered with status ${response.status} (${response.statusText || "no reason given"}).`;
 }
 
-/** One request, as `fetch`, with the header that says who asks. */
+/** Sends a request like `fetch` and adds the Authorization header. */
 export async function request(path: string, options: RequestInit = {}): Promise<Response> {
   const headers = new Headers(options.headers);
   if (bearer()) headers.set("Authorization", bearer());
@@ -45,7 +45,7 @@ export async function get<T>(path: string, signal?: AbortSignal): Promise<T> {
   return (await request(path, { signal: signal ?? null })).json() as Promise<T>;
 }
 
-/** Sends `body` as JSON, and gives the answer's JSON, or undefined where it has none. */
+/** Sends `body` as JSON and returns the parsed response, or undefined if the response is empty. */
 export async function send<T = void>(method: "POST" | "PUT" | "DELETE", path: string, body?: unknown): Promise<T> {
   const json =
     body === undefined ? {} : { body: JSON.stringify(body), headers: { "Content-Type": "application/json" } };
@@ -53,7 +53,7 @@ export async function send<T = void>(method: "POST" | "PUT" | "DELETE", path: st
   return (text ? JSON.parse(text) : undefined) as T;
 }
 
-/** A web socket, which can have no headers: a ticket says who asks, and is good for this one alone. */
+/** Opens a WebSocket. WebSockets cannot set headers, so a ticket valid only for this connection authenticates it. */
 export async function connect(path: string): Promise<WebSocket> {
   const address = new URL(path, location.href);
   if (bearer()) {
@@ -68,14 +68,13 @@ export async function connect(path: string): Promise<WebSocket> {
 }
 
 /**
- * The answer's bytes as they arrive. Ends when the server ends it or `signal` aborts.
- *
- * They come by a web socket: of other connections, a browser opens six to a server, for all its tabs together.
+ * Yields response bytes as they arrive, until the server ends the stream or `signal` aborts. Uses a WebSocket because
+ * browsers allow only six HTTP connections per server across all tabs.
  */
 export async function* chunks(
   path: string,
   signal: AbortSignal,
-  onOpen?: () => void, // the server answers, perhaps with nothing yet
+  onOpen?: () => void, // called when the server responds, possibly before any data
 ): AsyncGenerator<Uint8Array> {
   if (signal.aborted) return;
   const socket = await connect(path);
@@ -112,16 +111,16 @@ export async function* chunks(
     socket.close();
   }
   if (signal.aborted) return;
-  if (!opened) await request(path, { signal }).then((answer) => answer.body?.cancel()); // says why, as no web socket can
+  if (!opened) await request(path, { signal }).then((answer) => answer.body?.cancel()); // WebSockets hide the error, so fetch it over HTTP
   if (end?.code !== 1000) throw new ApiError("The server stopped answering.", 0);
 }
 
-/** Newline-delimited JSON: one object for each line, as they arrive. */
+/** Streams newline-delimited JSON, yielding one object per line. */
 export const lines = <T>(path: string, signal: AbortSignal): AsyncGenerator<T> => objects(chunks(path, signal));
 
 async function* objects<T>(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<T> {
   const decoder = new TextDecoder();
-  let parts: string[] = []; // of a line that has not ended yet
+  let parts: string[] = []; // fragments of the incomplete line
   for await (const chunk of bytes) {
     const [first = "", ...rest] = decoder.decode(chunk, { stream: true }).split("\n");
     parts.push(first);
@@ -133,14 +132,14 @@ async function* objects<T>(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<T> 
   }
 }
 
-/** What the server says while it works. */
+/** A progress message from a long-running operation. */
 export interface Message {
   status?: string;
   progressDetail?: { current?: number; total?: number };
   error?: string;
 }
 
-/** Sends `body`, and tells what the server says until the work is done. */
+/** Posts `body` and passes each progress message to `told` until the operation finishes. */
 export async function work(path: string, body: unknown, told: (message: Message) => void): Promise<void> {
   const headers = { "Content-Type": "application/json" };
   const answer = await request(path, { method: "POST", body: JSON.stringify(body), headers });

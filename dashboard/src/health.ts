@@ -1,4 +1,4 @@
-/** How tasks, services and nodes are doing, in a word and a tone, and why. Pure. */
+/** Pure functions that compute a status label, tone and reason for tasks, services and nodes. */
 import type { Node, Service, Task } from "./state";
 import type { Tone } from "./ui/mark";
 
@@ -19,7 +19,7 @@ export function nodeHealth(node: Node): Health {
   return { tone: "good", word: "ready", why };
 }
 
-/** `node`: where the task is, if that is known. */
+/** Returns a task's status. `node` is the node it is assigned to, if known. */
 export function taskHealth(task: Task, node?: Node): Health {
   const why = task.error;
   switch (task.state) {
@@ -45,11 +45,14 @@ export function taskHealth(task: Task, node?: Node): Health {
 }
 
 export interface ServiceHealth extends Health {
-  running: number; // also what has ended well for good
+  running: number; // includes tasks that completed successfully
   wanted: number;
 }
 
-/** As the managers judge it. `tasks`: those that are `present`, for managers one release older, which do not. */
+/**
+ * Returns a service's status as reported by the managers. Managers one release older report none, so it is then
+ * computed from `tasks`, the service's `present` tasks.
+ */
 export function serviceHealth(service: Service, tasks: readonly Task[]): ServiceHealth {
   const { state, why, wanted, done, ...rest } = service.health ?? counted(service, tasks);
   const running = rest.running + done;
@@ -65,7 +68,7 @@ export function serviceHealth(service: Service, tasks: readonly Task[]): Service
     return say("busy", update === "updating" ? update : "starting");
   }
   if (update.endsWith("paused")) return say("bad", update.replace("_", " ").replace(/^paused/, "update paused"));
-  const most = wanted > 2 && running * 2 > wanted; // most users notice nothing
+  const most = wanted > 2 && running * 2 > wanted; // with a majority running, most users are unaffected
   if (state === "failing")
     return { ...say(most ? "warn" : "bad", state), why: why.replace(/^its tasks keep failing: /, "") };
   if (running >= wanted) return say("warn", "running");

@@ -1,4 +1,4 @@
-/** The cluster's state as signals, kept up to date by one stream. Read `.value` in a component and it follows. */
+/** Cluster state as signals, updated by a single stream. A component that reads `.value` rerenders on changes. */
 import { batch, computed, signal } from "@preact/signals";
 import { lines } from "./api";
 import { type ServiceHealth, serviceHealth } from "./health";
@@ -14,12 +14,12 @@ export const stacks = computed(() => cluster.value.stacks);
 export const tasksOfService = computed(() => groups(tasks.value.values(), (task) => task.service));
 export const tasksOfNode = computed(() => groups(tasks.value.values(), (task) => task.node));
 
-/** The tasks of each service that matter now, by its id: one for each slot. */
+/** The current task of each slot, keyed by service ID. */
 export const present = computed(
   () => new Map([...tasksOfService.value].map(([service, all]) => [service, presentTasks(all)])),
 );
 
-/** How each service is doing, by its id. */
+/** Service health, keyed by service ID. */
 export const health = computed(() => {
   const found = new Map<string, ServiceHealth>();
   for (const service of services.value.values())
@@ -27,19 +27,22 @@ export const health = computed(() => {
   return found;
 });
 
-/** `waiting`: nothing has arrived yet. `lost`: what the page shows is old, and `retry` says when it tries again (ms since 1970). */
+/**
+ * The stream's state. `waiting`: no data has arrived yet. `lost`: the displayed data is stale, and `retry` is the time
+ * of the next attempt (Unix milliseconds).
+ */
 export const connection = signal<{ state: "waiting" | "live" } | { state: "lost"; why: string; retry: number }>({
   state: "waiting",
 });
 
-const TOGETHER = 60; // ms: changes that arrive in this time are drawn at once, with
-const PER_TASK = 0.03; // ms more for each task, as drawing takes longer
-const SILENCE = 40_000; // ms: the server says something every 15 s
-const LONGEST_PAUSE = 15_000; // ms
+const TOGETHER = 60; // ms; changes within this window are rendered in one batch
+const PER_TASK = 0.03; // ms added to the window per task, because rendering takes longer
+const SILENCE = 40_000; // ms; idle timeout (the server sends a keepalive every 15 s)
+const LONGEST_PAUSE = 15_000; // ms; maximum reconnect backoff
 
 let wake: () => void = () => undefined;
 
-/** Tries again at once instead of waiting for the pause to end. */
+/** Reconnects immediately, skipping the rest of the backoff. */
 export const reconnect = (): void => wake();
 
 async function watch(stop: AbortSignal, heard: () => void): Promise<void> {
@@ -77,7 +80,7 @@ async function watch(stop: AbortSignal, heard: () => void): Promise<void> {
   }
 }
 
-/** Follows the cluster until `stop` aborts, however often the connection breaks. */
+/** Watches the cluster until `stop` aborts, reconnecting whenever the connection drops. */
 export async function live(stop: AbortSignal): Promise<void> {
   let pause = 500;
   while (!stop.aborted) {

@@ -1,10 +1,10 @@
-/** All pages, in the navigation's order. Each is loaded when it is first opened. */
+/** All pages in navigation order. Each is loaded lazily when first opened. */
 import type { ComponentType } from "preact";
 import { can } from "./session";
 import type { IconName } from "./ui/icon";
 
 export interface PageProps {
-  /** The address's parts behind the page's own: `["ID"]` for `#/services/ID`. */
+  /** The path segments after the page name: `["ID"]` for `#/services/ID`. */
   rest: string[];
   query: URLSearchParams;
 }
@@ -14,7 +14,7 @@ export interface Page {
   title: string;
   icon: IconName;
   group: string;
-  /** A route of the API that the page is nothing without. */
+  /** The API route that the user must be allowed to call for the page to be offered. */
   needs?: string;
   load: () => Promise<{ default: ComponentType<PageProps> }>;
 }
@@ -95,5 +95,5 @@ export const pages: Page[] = [
   },
 ];
 
-/** Those that the user's role has. */
+/** Returns the pages available to the user's role. */
 export const offered = (): Page[] => pages.filter(({ needs }) => !needs || can(needs));

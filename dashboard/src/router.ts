@@ -1,13 +1,13 @@
-/** Where the user is, by the address's fragment. Links are plain `<a href={link(...)}>`. */
+/** A router based on the URL fragment. Links are plain `<a href={link(...)}>` elements. */
 import { computed, signal } from "@preact/signals";
 import { parse } from "./address";
 
 export { link } from "./address";
 
 const fragment = signal(location.hash);
-const seen = new Map<string, number>(); // how far one had read, by address
+const seen = new Map<string, number>(); // scroll positions, by URL fragment
 addEventListener("hashchange", () => {
-  seen.set(fragment.value, scrollY); // now: events of scrolling come a frame late, when the address may be another
+  seen.set(fragment.value, scrollY); // save now: scroll events fire a frame late, possibly after the URL has changed
   fragment.value = location.hash;
 });
 
@@ -17,16 +17,18 @@ export function go(to: string): void {
   location.hash = to;
 }
 
-history.scrollRestoration = "manual"; // the browser would do it before the page is drawn
+history.scrollRestoration = "manual"; // the browser would restore the position before the page is rendered
 
-/** To the top of a page that one comes to, and to where one was by the browser's way back. Before it is painted. */
+/**
+ * Scrolls to the top of a newly opened page, or restores the position after history navigation. Call it before paint.
+ */
 export function settle(): void {
   const back: unknown = history.state;
   scrollTo(0, back ? (seen.get(location.hash) ?? 0) : 0);
   history.replaceState(true, "");
 }
 
-/** Changes the address without a step in the browser's history: for searches and filters. */
+/** Changes the URL without adding a history entry. Used for searches and filters. */
 export function replace(to: string): void {
   history.replaceState(true, "", to);
   fragment.value = location.hash;

@@ -1,4 +1,4 @@
-/** Who uses the page. `undefined`: not known yet; `null`: one has to log in. */
+/** The current session: `undefined` while loading, `null` if a login is required. */
 import { effect, signal } from "@preact/signals";
 import { ApiError, get, loggedOut, send } from "./api";
 import { comeBack } from "./login/provider";
@@ -9,27 +9,27 @@ export interface Session {
   user: { name: string; role: string; stacks: string[]; allowed?: string[] } | null;
   server: string;
   version: string;
-  login?: boolean; // false: `shoal dashboard`, where nobody logs in or out
+  login?: boolean; // false under `shoal dashboard`, which has no login or logout
 }
 
 export const session = signal<Session | null | undefined>(undefined);
-export const trouble = signal(""); // why the session is not known
-export const refusal = signal(""); // why the provider's word was not enough
+export const trouble = signal(""); // error from loading the session
+export const refusal = signal(""); // error from the OpenID Connect login
 
 effect(() => {
   if (loggedOut.value) session.value = null;
 });
 
 /**
- * Whether the user's role allows changing services of a stack; without one, whether it allows everything. The server decides: this
- * only hides buttons that it would refuse.
+ * Returns whether the user's role allows changing the services of `stack` or, without a stack, allows everything. The
+ * server enforces permissions; this check only hides actions that it would reject.
  */
 export function may(stack = ""): boolean {
   const user = session.value?.user;
   return !user || user.role === "admin" || (user.role === "deploy" && user.stacks.includes(stack));
 }
 
-/** Whether the user's role has a route of the API, as `POST /volumes/create`. */
+/** Returns whether the user's role allows an API route, such as `POST /volumes/create`. */
 export function can(route: string): boolean {
   const user = session.value?.user;
   return !user || user.role === "admin" || (user.allowed?.includes(route) ?? false);
@@ -46,7 +46,7 @@ export async function recall(): Promise<void> {
   }
 }
 
-/** By the address that `shoal dashboard` prints, which is good for one browser. */
+/** Logs in with the ticket in the URL that `shoal dashboard` prints, which is valid for one browser. */
 async function enter(): Promise<void> {
   const { page, query } = place.value;
   if (page !== "enter") return signIn();
@@ -55,7 +55,7 @@ async function enter(): Promise<void> {
   replace(link(""));
 }
 
-/** By the provider, from which the browser may just have come back. */
+/** Completes an OpenID Connect login if the provider has just redirected back. */
 async function signIn(): Promise<void> {
   try {
     const token = await comeBack();
@@ -65,12 +65,12 @@ async function signIn(): Promise<void> {
   }
 }
 
-// Opened in a tab that has the page of an earlier run, the address loads nothing.
+// In a tab that still shows an earlier run, opening the login URL changes only the fragment, so force a reload.
 addEventListener("hashchange", () => {
   if (place.value.page === "enter") location.reload();
 });
 
-/** The page gets a token of its own for the user's, which it forgets. */
+/** Exchanges the user's token for a session token and discards the user's token. */
 export async function login(token: string): Promise<void> {
   keep(token);
   try {
@@ -83,9 +83,9 @@ export async function login(token: string): Promise<void> {
   }
 }
 
-/** Nothing of what the page knows or has open is left. */
+/** Ends the session and reloads the page, which discards all cached data and open connections. */
 export async function logout(): Promise<void> {
-  await send("DELETE", "/dashboard/session").catch(() => undefined); // it ends by itself, too
+  await send("DELETE", "/dashboard/session").catch(() => undefined); // the session also expires automatically
   keep("");
   location.reload();
 }

@@ -1,4 +1,4 @@
-/** The cluster as the server's watch tells it. Pure: lines go in, a new state comes out. */
+/** Cluster state types, and a pure reducer that applies lines from the server's watch stream. */
 
 export interface Node {
   id: string;
@@ -17,21 +17,21 @@ export interface Node {
 export interface Service {
   id: string;
   name: string;
-  stack: string; // "" for none
+  stack: string; // "" if the service is not in a stack
   mode: "replicated" | "global" | "replicated-job" | "global-job";
-  wanted: number | null; // at a time; null where the nodes decide
+  wanted: number | null; // desired concurrent tasks; null if the count depends on the nodes
   image: string;
   ports: string[];
-  urls?: string[]; // where people reach it by its web addresses
-  stopped?: boolean; // somebody wants no tasks for now
-  follows?: string; // how their number follows the load
-  version?: number; // the one that all tasks are to have
-  trial?: { since: number; asked: boolean } | null; // an update that its canary alone has; asked: it waits for approval
-  next?: number; // when a job runs next by its schedule; 0 where it has none
+  urls?: string[]; // URLs of its web addresses
+  stopped?: boolean; // stopped by a user
+  follows?: string; // description of the autoscaling rule
+  version?: number; // the spec version that all tasks should run
+  trial?: { since: number; asked: boolean } | null; // canary update; `asked` means it awaits approval
+  next?: number; // next scheduled run of a job; 0 if it has no schedule
   update: { state: string; message: string } | null;
   created: number;
   updated: number;
-  /** How it is doing, as managers of this release judge it. */
+  /** Health as computed by the managers. Managers of the previous release omit it. */
   health?: {
     state: "well" | "changing" | "troubled" | "failing" | "failed";
     why: string;
@@ -49,8 +49,8 @@ export interface Task {
   state: string;
   desired: string;
   created: number;
-  since: number; // when it came into its state
-  error: string; // also what a user should know of a task that runs or waits
+  since: number; // time of the last state change
+  error: string; // also holds warnings about a running or pending task
   container: string;
   healthy: boolean | null;
   version?: number;
@@ -92,9 +92,9 @@ export const NOTHING: Cluster = {
   stacks: new Map(),
 };
 
-/** The state after `lines`. Maps of kinds that did not change stay the same objects. */
+/** Returns the state after applying `lines`. Maps of unchanged kinds keep their identity. */
 export function follow(before: Cluster, lines: readonly Line[]): Cluster {
-  const last = lines.findLastIndex((line) => line.type === "all"); // what came before it does not matter
+  const last = lines.findLastIndex((line) => line.type === "all"); // a full snapshot supersedes earlier lines
   const after = last < 0 ? { ...before } : { ...NOTHING };
   const news = lines.slice(Math.max(last, 0)).filter((line) => line.type !== "still");
   const merge = <T>(old: ReadonlyMap<string, T>, kind: Kind, key: (item: T) => string): ReadonlyMap<string, T> => {
@@ -116,7 +116,7 @@ export function follow(before: Cluster, lines: readonly Line[]): Cluster {
   return after;
 }
 
-/** Lists by a key, for tasks of a node or a service. */
+/** Groups items by key, such as tasks by node or by service. */
 export function groups<T>(items: Iterable<T>, key: (item: T) => string): ReadonlyMap<string, T[]> {
   const found = new Map<string, T[]>();
   for (const item of items) {

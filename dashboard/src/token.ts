@@ -1,6 +1,6 @@
 /**
- * The token that tells the server who uses the page. Browsers keep such storage apart for each port of a host; a cookie would go to
- * all ports, so to other people's services.
+ * The session token is kept in Web Storage, which browsers isolate per port. A cookie would be sent to every port of
+ * the host, including other users' services.
  */
 const NAME = "shoal.token";
 
@@ -8,13 +8,13 @@ let held = "";
 try {
   held = sessionStorage.getItem(NAME) ?? localStorage.getItem(NAME) ?? "";
 } catch {
-  // Storage is switched off: a token holds for this page.
+  // Storage is disabled: the token lasts until the page is reloaded.
 }
 
-/** As a header's value; "" without a token. A user may have typed anything. */
+/** Returns the Authorization header value, or "" without a token. The token is encoded because it is user input. */
 export const bearer = (): string => held && `Bearer ${encodeURI(held)}`;
 
-/** For this tab; with `all` for the browser's other tabs, too. "" forgets it. */
+/** Stores the token for this tab, or for all tabs if `all` is set. "" clears it. */
 export function keep(token: string, all = false): void {
   held = token;
   try {
@@ -22,6 +22,6 @@ export function keep(token: string, all = false): void {
     localStorage.removeItem(NAME);
     if (token) (all ? localStorage : sessionStorage).setItem(NAME, token);
   } catch {
-    // As above.
+    // Storage is disabled: the token lasts until the page is reloaded.
   }
 }

@@ -1,5 +1,5 @@
-# A database that goes on when a node is lost: etcd with three members, each on a node of its own. `shoal up` starts it. Other services of
-# the file reach it at http://db:2379.
+# A database that survives the loss of a node: a three-member etcd cluster with one member per node.
+# Start it with `shoal up`. Other services in this file reach it at http://db:2379.
 services:
   db:
     build: .
@@ -14,4 +14,4 @@ services:
 volumes:
   data:
     name: "db-{{.Task.Slot}}"
-    x-shoal: {empty: allowed, after: 10m} # a member whose node is lost for so long begins anew on another one
+    x-shoal: {empty: allowed, after: 10m} # after 10 minutes without its node, a member restarts empty on another node

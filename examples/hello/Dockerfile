@@ -1,4 +1,4 @@
-# A page that says which task answers. `base-image` makes what it stands on.
+# A web page that shows which task served the request. Run `base-image` to create the base image.
 FROM hello-base
 COPY app/serve /bin/serve
 COPY app/index.cgi /www/cgi-bin/index.cgi

@@ -1,5 +1,5 @@
-# A web address with HTTPS. `base-image` and `shoal load -i hello-base.tar` once, then `shoal up` prints where it is.
-# On servers, write your own name in place of hello.localhost: the certificate comes by itself.
+# A web service with HTTPS. Run `base-image` and `shoal load -i hello-base.tar` once; `shoal up` then prints the URL.
+# On a server, replace hello.localhost with your domain. Shoal obtains the certificate automatically.
 services:
   web:
     build: .

@@ -1,5 +1,5 @@
-/* What a preloaded library tells a host's daemons of the time of day: the machine's, and as many seconds more as a file says.
-   Built by clock.py without any headers; the monotonic clock stays as it is. */
+/* An LD_PRELOAD library that shifts the wall clock of a host's daemons by the seconds in /run/clock-offset.
+   The monotonic clock is unaffected. clock.py compiles this file without system headers. */
 long syscall(long number, ...);
 int open(const char *path, int flags, ...);
 long read(int file, void *to, unsigned long size);

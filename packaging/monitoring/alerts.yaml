@@ -1,5 +1,5 @@
-# Alerts for a cluster of Shoal. docs/monitoring.md says how Prometheus loads them.
-# A cluster is a job of Prometheus whose name begins with "shoal". What managers know is taken from the leader.
+# Prometheus alerting rules for Shoal. See docs/monitoring.md for how to load them.
+# Each cluster is a Prometheus job whose name starts with "shoal". Cluster-wide metrics are read from the leader.
 groups:
   - name: shoal-cluster
     rules:

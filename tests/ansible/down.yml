@@ -1,4 +1,4 @@
-# Takes away what up.yml has made.
+# Removes everything that up.yml created.
 - hosts: localhost
   connection: local
   gather_facts: false

@@ -1,4 +1,4 @@
-# What playbooks ordinarily ask of community.docker. DOCKER_HOST is a daemon that has the image busybox; a second run changes nothing.
+# Exercises common community.docker modules. DOCKER_HOST must have the busybox image. A second run must change nothing.
 - hosts: localhost
   connection: local
   gather_facts: false

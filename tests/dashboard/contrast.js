@@ -1,4 +1,4 @@
-// Texts in sight whose contrast with what lies behind them is below WCAG's AA: 4.5, or 3 for large ones.
+// Returns the visible texts whose contrast with their background is below WCAG AA: 4.5, or 3 for large text.
 () => {
   const canvas = document.createElement("canvas").getContext("2d", { willReadFrequently: true });
   const rgba = (color) => {

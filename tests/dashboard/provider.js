@@ -1,4 +1,4 @@
-// A real OpenID Connect provider: node provider.js PORT GROUP REDIRECT... Its own pages ask for any name and password.
+// A real OpenID Connect provider that accepts any name and password. Usage: node provider.js PORT GROUP REDIRECT...
 import Provider from "oidc-provider";
 
 const [port, group, ...redirects] = process.argv.slice(2);
@@ -11,7 +11,7 @@ const provider = new Provider(`http://127.0.0.1:${port}`, {
     {
       client_id: "shoal",
       client_secret: "a secret: 1%",
-      application_type: "native", // loopback addresses may have any port
+      application_type: "native", // allows any port in loopback redirect URIs
       grant_types: ["authorization_code", "refresh_token"],
       redirect_uris: redirects,
     },

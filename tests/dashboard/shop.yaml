@@ -1,4 +1,4 @@
-# An invented shop for the manual's pictures. Its images are busybox by other names, so each service is a few lines of shell.
+# A sample shop for the manual's screenshots. Every image is a retagged busybox, so each service is a short shell script.
 x-service: &service
   entrypoint: [sh, -c]
   command:

@@ -1,4 +1,4 @@
-// What programs ordinarily ask of the Engine API by dockerode. DOCKER_HOST is a daemon that has the image busybox.
+// Tests common Engine API calls through dockerode. DOCKER_HOST must have the busybox image.
 import assert from 'node:assert/strict';
 import { PassThrough } from 'node:stream';
 import { text } from 'node:stream/consumers';
@@ -8,7 +8,7 @@ import Docker from 'dockerode';
 const docker = new Docker();
 const SLEEP = ['sleep', '100000'];
 
-/** Both outputs of a multiplexed stream, once it has ended. */
+/** Collects stdout and stderr from a multiplexed stream until it ends. */
 async function outputs(stream) {
   const [out, err] = [new PassThrough(), new PassThrough()];
   docker.modem.demuxStream(stream, out, err);

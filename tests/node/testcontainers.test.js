@@ -1,4 +1,4 @@
-// testcontainers as tests use it. DOCKER_HOST is a daemon that has the image busybox, RYUK_CONTAINER_IMAGE a stand-in for the helper image.
+// Tests typical testcontainers usage. DOCKER_HOST must have the busybox image; RYUK_CONTAINER_IMAGE names a substitute for Ryuk.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { GenericContainer, Network, Wait } from 'testcontainers';

@@ -1,5 +1,5 @@
--- What HAProxy's own words cannot do for web addresses: sign-in by another service, htpasswd's own hashes, waiting for a task, and a limit
--- for bodies whose length nobody tells beforehand. Loaded where an address asks for one of these.
+-- Implements route features that HAProxy's configuration language lacks: forward authentication, htpasswd hash formats,
+-- waiting for a task to start, and size limits for bodies without Content-Length. Loaded only if a route needs one.
 
 local ITOA64 = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 local ORDER = {{0, 6, 12}, {1, 7, 13}, {2, 8, 14}, {3, 9, 15}, {4, 10, 5}}
@@ -13,7 +13,7 @@ local function digits(value, count)
   return table.concat(found)
 end
 
--- Apache's form of MD5, which htpasswd writes where it is asked for no other.
+-- Computes Apache's MD5-based password hash (apr1), the htpasswd default.
 local function apr1(md5, password, salt)
   local other = md5(password .. salt .. password)
   local text = password .. "$apr1$" .. salt
@@ -43,7 +43,7 @@ local function apr1(md5, password, salt)
   return "$apr1$" .. salt .. "$" .. table.concat(found) .. digits(final:byte(12), 2)
 end
 
--- The accounts in a file of lines NAME:HASH, read once, before HAProxy gives its rights away.
+-- Credentials from files of NAME:HASH lines. They are read once, before HAProxy drops its privileges.
 local accounts = {}
 
 local function read(id)
@@ -69,7 +69,7 @@ core.register_fetches("account", function(txn, id)
   return hash:sub(1, 5) == "{SHA}" and "{SHA}" .. txn.sc:base64(txn.c:sha1(password)) == hash
 end)
 
--- Who somebody is, in headers that the service for sign-in alone may set.
+-- Returns whether a header carries the user's identity. Only the authentication service is allowed to set these.
 local function is_identity(name)
   return name:find("^remote%-") or name:find("^x%-auth%-request%-") or name:find("^x%-authentik%-") or name:find("^x%-webauth%-")
     or name:find("^x%-forwarded%-user") or name:find("^x%-forwarded%-groups") or name:find("^x%-forwarded%-email")
@@ -82,7 +82,8 @@ local NOT_ASKED = {
 }
 local NOT_TOLD = { ["connection"] = true, ["content-length"] = true, ["transfer-encoding"] = true, ["keep-alive"] = true }
 
--- Ask the service at `url` (by `way`, where that is one of our own) whether the request may go on; its refusal is the client's answer.
+-- Asks the authentication service at `url` to authorize the request, and relays a denial to the client.
+-- `way` is the internal socket to connect through if this proxy serves that host, and "-" otherwise.
 core.register_action("login", { "http-req" }, function(txn, url, way)
   local asked = {}
   for name, values in pairs(txn.http:req_get_headers()) do
@@ -121,7 +122,7 @@ core.register_action("login", { "http-req" }, function(txn, url, way)
   txn:done(reply)
 end, 2)
 
--- Keep a request until the backend has a task, for a minute at most: the managers hear of it meanwhile, and start one.
+-- Holds a request for up to a minute until the backend has a task. Meanwhile the managers are notified and start one.
 core.register_action("wait", { "http-req" }, function(txn, backend)
   for _ = 1, 600 do
     if txn.f:nbsrv(backend) > 0 or txn.sf:stopping() == "1" then return end
@@ -129,7 +130,7 @@ core.register_action("wait", { "http-req" }, function(txn, backend)
   end
 end, 1)
 
--- Say 413 once the body is here: clients of HTTP/2 hear no answer that comes before. Nobody has to send more than this many bytes.
+-- Drain the body before responding with 413, because HTTP/2 clients miss an earlier response. Read at most this many bytes.
 local PATIENCE = 16 << 20
 
 core.register_service("too_large", "http", function(applet)
@@ -147,7 +148,7 @@ core.register_service("too_large", "http", function(applet)
   applet:send(text)
 end)
 
--- Cut off a request whose body grows beyond txn.most, where nobody told its length.
+-- Aborts a request without Content-Length once its body exceeds txn.most bytes.
 local Limit = { id = "limit", flags = filter.FLT_CFG_FL_HTX }
 Limit.__index = Limit
 
@@ -162,7 +163,7 @@ end
 
 function Limit:http_payload(txn, message)
   self.length = self.length + message:input()
-  if self.length > txn:get_var("txn.most") then error("too large") end -- what this function returns is no refusal
+  if self.length > txn:get_var("txn.most") then error("too large") end -- a return value cannot reject the request
 end
 
 core.register_filter("limit", Limit, function(class) return class end)

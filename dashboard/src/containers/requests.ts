@@ -1,4 +1,4 @@
-/** Containers of no service, on this node and on those that let managers' nodes reach them. */
+/** Requests for standalone containers, on this node and on nodes that allow access from manager nodes. */
 import { ApiError, get } from "../api";
 import { session } from "../session";
 import { isOwn, nameOf } from "../things/users";
@@ -23,7 +23,7 @@ export interface Container {
   state: string;
   status: string; // "Up 3 minutes (healthy)"
   created: number;
-  project: string; // of docker compose
+  project: string; // Docker Compose project
   ports: string[];
   node: string;
 }
@@ -58,12 +58,12 @@ function read(one: Told): Container {
   };
 }
 
-/** With a sentence for each node that could not be asked. */
+/** Lists containers. `missing` holds one message for each node that could not be queried. */
 export async function containers(): Promise<{ found: Container[]; missing: string[] }> {
   const own = await get<Told[]>("/containers/json?all=1");
   const others = await get<{ Containers: Told[]; Warnings: string[] }>("/shoal/v1/containers?all=1").catch(
     (error: unknown) => {
-      if (error instanceof ApiError && error.status) return { Containers: [], Warnings: [] }; // no manager's node
+      if (error instanceof ApiError && error.status) return { Containers: [], Warnings: [] }; // not a manager node
       throw error;
     },
   );

@@ -101,6 +101,6 @@ test("what reading a file adds is not in the file", () => {
   expect(written(own)).toBe(written({ deploy: { labels: { team: "a" }, restart_policy: { condition: "any" } } }));
   const always = { restart: "always", deploy: { restart_policy: never } };
   expect(written({ ...always, deploy: { ...always.deploy, labels: mark } })).toBe(written(always));
-  const stack = { deploy: { restart_policy: never } }; // read as `docker stack deploy` does
+  const stack = { deploy: { restart_policy: never } }; // `docker stack deploy` semantics
   expect(written(stack)).toContain("condition: none");
 });

@@ -3,13 +3,13 @@ import { useEffect, useRef } from "preact/hooks";
 interface Props {
   text: string;
   onText: (text: string) => void;
-  /** The line to go to, anew with each new object. */
+  /** The line to jump to. Each new object triggers a jump, even to the same line. */
   goal: { line: number } | null;
-  /** Lines with something wrong. */
+  /** Numbers of the lines that have errors. */
   faulty: ReadonlySet<number>;
 }
 
-/** A compose file's text with the numbers of its lines. */
+/** Renders a compose file editor with line numbers. */
 export function Editor({ text, onText, goal, faulty }: Props) {
   const area = useRef<HTMLTextAreaElement>(null);
   const numbers = useRef<HTMLDivElement>(null);
@@ -23,14 +23,14 @@ export function Editor({ text, onText, goal, faulty }: Props) {
     element.scrollTop = (goal.line - 4) * parseFloat(getComputedStyle(element).lineHeight);
   }, [goal]);
 
-  /** The next line begins below this one's first letter. */
+  /** Inserts a newline that keeps the current indentation, plus one level after a colon. */
   const indent = (event: KeyboardEvent): void => {
     const { value, selectionStart } = area.current!;
     const line = value.slice(value.lastIndexOf("\n", selectionStart - 1) + 1, selectionStart);
     const blanks = /^ */.exec(line)![0] + (/:\s*$/.test(line) ? "  " : "");
     if (event.key !== "Enter" || event.ctrlKey || event.isComposing || !blanks) return;
     event.preventDefault();
-    document.execCommand("insertText", false, `\n${blanks}`); // so that the browser can undo it
+    document.execCommand("insertText", false, `\n${blanks}`); // preserves the browser's undo history
   };
   return (
     <div class="deploy-editor">

@@ -14,10 +14,10 @@ import { PlanView } from "./plan";
 import { Progress } from "./progress";
 import { type Fault, type Plan, faults } from "./steps";
 
-/** Stays while one looks at other pages. */
+/** The draft is module state so that it survives navigation to other pages. */
 const draft = signal({ name: "", text: "" });
 
-/** `carryOut` does what the plan says, and answers with what was done. */
+/** A pending plan. `carryOut` applies it and returns the changes that were made. */
 interface Planned {
   plan: Plan;
   carryOut: () => Promise<Plan>;
@@ -38,7 +38,7 @@ async function planOfRollback(name: string, to: number): Promise<Planned> {
   return { plan: await ask({ "dry-run": "1" }), carryOut: () => ask({}) };
 }
 
-/** A compose file's text, what it would change, and the deploy. `?stack=NAME` begins with one that is there. */
+/** Edits a compose file, previews its changes and deploys it. `?stack=NAME` starts from an existing stack. */
 export default function Deploy({ query }: PageProps) {
   const asked = query.get("stack");
   if (asked && draft.peek().name !== asked) draft.value = { name: asked, text: "" };

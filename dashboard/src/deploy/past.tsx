@@ -13,13 +13,13 @@ interface Revision {
 
 interface Props {
   name: string;
-  /** The present one's number: a newer one is fetched, and what is chosen stays. */
+  /** The current revision number. A change reloads the list and keeps the selection. */
   revision: number;
   onText: (text: string) => void;
   onRollback: (to: number) => void;
 }
 
-/** What was deployed before: to change it, or to go back to it. */
+/** Lists a stack's revisions, which the user can edit or roll back to. */
 export function Past({ name, revision: present, onText, onRollback }: Props) {
   const [stack, , again] = useLoaded<{ Revisions: Revision[] }>(`/shoal/v1/cluster/stacks/${encodeURIComponent(name)}`);
   const [chosen, setChosen] = useState(0);

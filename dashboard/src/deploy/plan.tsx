@@ -10,7 +10,7 @@ const ACTIONS: Record<string, [sign: string, word: string]> = {
   again: [">", "Runs again"],
 };
 
-/** What a deploy would change. */
+/** Shows the changes that a deployment would make. */
 export function PlanView({ plan }: { plan: Plan }) {
   return (
     <div class="plan">

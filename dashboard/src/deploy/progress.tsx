@@ -2,7 +2,7 @@ import { health as known, services } from "../live";
 import { link } from "../router";
 import { Mark } from "../ui/mark";
 
-/** How a stack's services come up, live. */
+/** Shows live rollout progress for a stack's services. */
 export function Progress({ stack }: { stack: string }) {
   const own = [...services.value.values()].filter((service) => service.stack === stack);
   const all = own.map((service) => ({ service, health: known.value.get(service.id)! }));

@@ -1,4 +1,4 @@
-/** What a deploy would change, and what is wrong with a file, as the page shows them. Pure. */
+/** Pure functions that format deployment plans and compose file errors for display. */
 import { visible } from "../logs/ansi";
 import { count } from "../ui/units";
 
@@ -13,9 +13,9 @@ export interface Step {
   Name: string;
   Action: string; // create, update, remove or keep
   Fields?: Field[];
-  Shown?: Field[]; // what people read of a service instead
+  Shown?: Field[]; // human-readable replacement for `Fields`, for services
   Restarts?: number;
-  First?: number; // of these, so many before the others wait
+  First?: number; // how many of `Restarts` go first while the rest wait
   Why?: string[];
   Trouble?: string;
 }
@@ -29,7 +29,7 @@ export interface Plan {
 }
 
 export interface Fault {
-  line: number; // 0 where it is about none
+  line: number; // 0 if the error has no line
   text: string;
 }
 
@@ -40,7 +40,10 @@ const WORDS: Record<string, string> = {
   again: "to run again",
 };
 
-/** Those that change something. Services last: they are what people look for. One that is kept and has ended runs "again". */
+/**
+ * Returns the steps that change something, with services last because users look for them. An unchanged service that
+ * has finished and will rerun gets the action "again".
+ */
 export function steps(plan: Plan): Step[] {
   const found = plan.Steps.map((step) =>
     step.Action === "keep" && step.Restarts ? { ...step, Action: "again" } : step,
@@ -64,12 +67,12 @@ export function fields(step: Step): Field[] {
   return step.Shown ?? step.Fields ?? [];
 }
 
-/** Images' ends are what differs: their digests are short. */
+/** Formats a field value. Digests are shortened because image references usually differ at the end. */
 export function value(text = ""): string {
   return visible(text.replace(/@sha256:([0-9a-f]{12})[0-9a-f]*/g, "@$1")) || "none";
 }
 
-/** The server's sentences, "compose.yaml, line 7: …", each with its line. */
+/** Parses server errors of the form "compose.yaml, line 7: …" into line numbers and messages. */
 export function faults(message: string): Fault[] {
   return message.split("\n").map((sentence) => {
     const found = /^compose\.yaml(?:, line (\d+))?(?::|,) (.*)$/.exec(sentence);

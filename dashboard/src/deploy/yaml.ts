@@ -1,10 +1,10 @@
-/** Writes data as a compose file that says the same when it is read again. */
+/** Serializes a project as a compose file that parses back to the same data. */
 
 const PLAIN = /^(?!(?:true|false|yes|no|on|off|null|y|n)$)[a-z_./][\w./@-]*(?: [\w./@-]+)*(?::[\w./-]+)*$/i;
 
 function scalar(value: unknown): string {
   if (typeof value !== "string") return JSON.stringify(value ?? null);
-  const text = value.replaceAll("$", "$$$$"); // or variables would be looked for
+  const text = value.replaceAll("$", "$$$$"); // escape variable interpolation
   return PLAIN.test(text) ? text : JSON.stringify(text);
 }
 
@@ -24,13 +24,13 @@ function lines(value: object, indent: string): string[] {
 
 type Entry = Record<string, unknown>;
 
-const AS_PROJECT = "shoal.as-project"; // the label of services that are read as docker compose does
+const AS_PROJECT = "shoal.as-project"; // marks services parsed with `docker compose` semantics
 const NEVER = JSON.stringify({ condition: "none" });
 
 const without = (entry: Entry, key: string): Entry =>
   Object.fromEntries(Object.entries(entry).filter(([name]) => name !== key));
 
-/** A service without what is added whenever its file is read: that label, and the restart policy of those that name none. */
+/** Removes what parsing adds to a service: the `AS_PROJECT` label and the default restart policy. */
 function asGiven(service: Entry): Entry {
   const deploy = (service.deploy ?? {}) as Entry;
   const labels = (deploy.labels ?? {}) as Entry;
@@ -41,7 +41,7 @@ function asGiven(service: Entry): Entry {
   return isEmpty(left) ? without(service, "deploy") : { ...service, deploy: left };
 }
 
-/** Whether the restart policy is the one of files that name none. */
+/** Returns whether the restart policy is the default for files that specify none. */
 function isNever(service: Entry, deploy: Entry): boolean {
   const short = service.restart ?? "no";
   return (
@@ -51,7 +51,7 @@ function isNever(service: Entry, deploy: Entry): boolean {
   );
 }
 
-/** `project`: sections by their names; empty ones are left out. */
+/** Serializes `project`, which maps section names to their contents. Empty sections are omitted. */
 export function compose(project: Record<string, object>): string {
   const services = Object.entries(project.services ?? {}).map(([name, service]) => [name, asGiven(service as Entry)]);
   const order = Object.entries({ ...project, services: Object.fromEntries(services) as object }).sort(

@@ -1,16 +1,16 @@
-/** Events and records of the audit as what the page shows. Pure. */
+/** Pure functions that convert events and audit records to display rows. */
 import { taskHealth } from "../health";
 import type { Node, Service, Task } from "../state";
 import { taskName } from "../ui/names";
 
 export interface Happening {
   at: number; // Unix seconds
-  kind: string; // container, service, …; of a record with several: the first's
+  kind: string; // container, service, …; for an audit record, the kind of its first object
   action: string;
   name: string;
   id: string;
-  who: string; // of records: USER@ADDRESS
-  more: string; // in short
+  who: string; // USER@ADDRESS, for audit records only
+  more: string; // one-line summary of the details
   all: [name: string, value: string][];
 }
 
@@ -35,14 +35,17 @@ export interface AuditRecord {
   More: number;
 }
 
-/** `replicas.old` and `replicas.new` as one change; without the name, and labels that programs set. */
+/**
+ * Summarizes event attributes. Merges pairs such as `replicas.old` and `replicas.new` into one change, and omits the
+ * name and tool-generated labels.
+ */
 export function short(attributes: Record<string, string>): string {
   const said = Object.entries(attributes).filter(
     ([name]) => name !== "name" && !name.endsWith(".old") && !/^(com\.docker|org\.opencontainers)\./.test(name),
   );
   return said
     .map(([name, text]) => {
-      const value = text.replace(/\b([0-9a-f]{12})[0-9a-f]{52}\b/g, "$1"); // digests and ids
+      const value = text.replace(/\b([0-9a-f]{12})[0-9a-f]{52}\b/g, "$1"); // shorten digests and IDs
       if (!name.endsWith(".new")) return `${name} ${value}`;
       const changed = name.slice(0, -4);
       const old = attributes[`${changed}.old`];
@@ -51,13 +54,16 @@ export function short(attributes: Record<string, string>): string {
     .join(", ");
 }
 
-/** Health checks and terminals are no news, nor are networks that containers come to, and `ofTask` tells of tasks on all nodes. */
+/**
+ * Filters out exec events (health checks, terminals), network connects and disconnects, and events of task containers,
+ * which `ofTask` reports for all nodes.
+ */
 export const isNews = ({ Action, Actor }: DockerEvent): boolean =>
   !/^(exec_|connect$|disconnect$)/.test(Action) && !("com.docker.swarm.task.id" in (Actor.Attributes ?? {}));
 
 const TOLD = new Set(["running", "unhealthy", "complete", "failed", "rejected"]);
 
-/** What a task has come to; undefined while it is on its way, or ends because somebody wanted that. */
+/** Returns a row for the task's state, or undefined if the state is transitional or a requested shutdown. */
 export function ofTask(
   task: Task,
   services: ReadonlyMap<string, Service>,
@@ -90,7 +96,7 @@ export function ofEvent(event: DockerEvent): Happening {
     at: event.timeNano / 1e9,
     kind: event.Type,
     action: action.replaceAll("_", " "),
-    name: attributes["name"]?.replace(/\.[a-z0-9]{25}$/, "") || event.Actor.ID.slice(0, 19), // without a task's id
+    name: attributes["name"]?.replace(/\.[a-z0-9]{25}$/, "") || event.Actor.ID.slice(0, 19), // strip the task ID
     id: event.Actor.ID,
     who: "",
     more: [said.join(": "), short(attributes)].filter(Boolean).join(", "),
@@ -131,7 +137,7 @@ export function ofRecord(record: AuditRecord): Happening {
   };
 }
 
-/** Whether it has the text in its words. */
+/** Returns whether the row contains `text`, ignoring case. */
 export function says(one: Happening, text: string): boolean {
   const wanted = text.trim().toLowerCase();
   if (!wanted) return true;

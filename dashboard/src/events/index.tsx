@@ -16,7 +16,7 @@ const time = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle
 const full = new Intl.DateTimeFormat(undefined, { dateStyle: "short", timeStyle: "medium" });
 const PAGES: Record<string, string> = { service: "services", node: "nodes", stack: "stacks", task: "tasks" };
 
-/** What happens in the cluster and on this node; with `?by=user`, who changed what. */
+/** Shows events of the cluster and this node, or the audit log with `?by=user`. */
 export default function Events({ query }: PageProps) {
   const audit = query.get("by") === "user";
   return (
@@ -44,7 +44,7 @@ function List({ audit }: { audit: boolean }) {
   const [text, setText] = useState("");
   const [kind, setKind] = useState("");
   const [opened, setOpened] = useState<Happening | null>(null);
-  const [held, setHeld] = useState<readonly Happening[] | null>(null); // while one reads further down, nothing moves
+  const [held, setHeld] = useState<readonly Happening[] | null>(null); // freezes the list while scrolled down
 
   useEffect(() => {
     const look = (): void => setHeld((old) => (scrollY < 8 ? null : (old ?? stream.happened.peek())));

@@ -1,4 +1,4 @@
-/** What happens, the newest first, for as long as a page shows it. */
+/** Streams events, newest first, while a page displays them. */
 import { effect, signal } from "@preact/signals";
 import { ApiError, lines } from "../api";
 import { nodes, services, tasks } from "../live";
@@ -6,9 +6,9 @@ import { can } from "../session";
 import { type AuditRecord, type DockerEvent, type Happening, isNews, ofEvent, ofRecord, ofTask } from "./happening";
 
 export const MOST = 5000;
-const BEFORE = 24 * 3600; // seconds that are shown from before the page was opened
-const TOGETHER = 100; // ms
-const AGAIN = 3000; // ms
+const BEFORE = 24 * 3600; // seconds of history to load
+const TOGETHER = 100; // ms; batching window
+const AGAIN = 3000; // ms; reconnect delay
 
 export class Stream {
   readonly happened = signal<readonly Happening[]>([]);
@@ -17,7 +17,7 @@ export class Stream {
   private news: Happening[] = [];
   private last = 0;
 
-  private readonly told = new Map<string, string>(); // what was said last of each task
+  private readonly told = new Map<string, string>(); // last reported state of each task
   private readonly leave: () => void;
 
   constructor(private readonly audit: boolean) {
@@ -30,7 +30,7 @@ export class Stream {
     this.stop.abort();
   }
 
-  /** Nodes tell of their own containers only: what becomes of tasks is known of all. */
+  /** Derives events from task state, which covers all nodes. A node emits events only for its own containers. */
   private look(): void {
     const first = Date.now() / 1000 - BEFORE;
     const found: Happening[] = [];
@@ -78,7 +78,7 @@ export class Stream {
     this.news = [];
   }
 
-  /** `news`: the oldest first. They may be older than what is known. */
+  /** Merges `news`, sorted oldest first, into the list. They may predate existing entries. */
   private add(news: readonly Happening[]): void {
     const known = this.happened.peek();
     const later = known.findIndex((one) => one.at <= news[0]!.at);

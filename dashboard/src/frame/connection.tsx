@@ -1,7 +1,7 @@
 import { connection, reconnect } from "../live";
 import { Mark } from "../ui/mark";
 
-/** Says when what the page shows is old. Nothing else moves: the notice lies over the page's edge. */
+/** Warns that the displayed data is stale. The notice overlays the edge of the page to avoid a layout shift. */
 export function Connection() {
   const now = connection.value;
   return (

@@ -60,9 +60,9 @@ function Who() {
   );
 }
 
-/** What is around every page: the navigation, notices, and the place for dialogs. */
+/** Renders the layout shared by all pages: navigation, notices and the dialog container. */
 export function Frame() {
-  const [open, setOpen] = useState(false); // the navigation, on phones
+  const [open, setOpen] = useState(false); // whether the mobile navigation is open
   const main = useRef<HTMLElement>(null);
   const { page, rest } = place.value;
   useSearchKey();

@@ -31,7 +31,7 @@ function* targets(): Generator<Target> {
       yield { name: taskName(task, services.value, nodes.value), kind: "task", href: link("tasks", task.id) };
 }
 
-/** The first that fit; those whose name begins with the search come before the others. */
+/** Returns the first matches, with names that start with the search text ranked first. */
 function found(search: string): Target[] {
   const [first, other]: [Target[], Target[]] = [[], []];
   for (const target of targets()) {
@@ -110,7 +110,7 @@ export function JumpButton() {
   );
 }
 
-/** A search for everything, by Ctrl+K (⌘K) from anywhere but a terminal. */
+/** Renders the global search, which Ctrl+K (⌘K) opens unless a terminal has focus. */
 export function Jump() {
   useEffect(() => {
     const press = (event: KeyboardEvent): void => {

@@ -6,7 +6,7 @@ import { link, place } from "../router";
 import { Empty } from "../ui/empty";
 import { Head } from "../ui/head";
 
-/** Pages that have been loaded; an error is one that could not be. */
+/** Caches the component of each loaded page, or the error if loading failed. */
 const loaded = signal<ReadonlyMap<Page, ComponentType<PageProps> | Error>>(new Map());
 
 async function load(page: Page): Promise<void> {
@@ -17,7 +17,7 @@ async function load(page: Page): Promise<void> {
   loaded.value = new Map(loaded.value).set(page, found);
 }
 
-/** The page that the address names. */
+/** Renders the page for the current URL. */
 export function Outlet() {
   const here = place.value;
   const page = pages.find(({ path }) => path === here.page);

@@ -16,7 +16,7 @@ function choose(chosen: Theme): void {
     if (chosen === "system") localStorage.removeItem("shoal.theme");
     else localStorage.setItem("shoal.theme", chosen);
   } catch {
-    // Storage is switched off: the choice holds for this page.
+    // Storage is disabled: the selection lasts until the page is reloaded.
   }
 }
 

@@ -10,7 +10,7 @@ interface Account {
   Trouble: string;
 }
 
-/** The cluster's accounts for other registries, and whether these take them. For admins. */
+/** Lists the cluster's credentials for external registries and whether each registry accepts them. Admins only. */
 export function Accounts() {
   const [found, , again] = useLoaded<Account[]>(ACCOUNTS);
   useEvents(["registry"], again);

@@ -4,7 +4,7 @@ import { ACCOUNTS, Accounts } from "./accounts";
 import { Repositories } from "./repositories";
 import { Tags } from "./tags";
 
-/** What the cluster's registry has: all repositories, or the tags of one. */
+/** Lists the repositories in the cluster's registry, or the tags of one repository. */
 export default function Images({ rest: [repository] }: PageProps) {
   if (repository) return <Tags key={repository} repository={repository} />;
   return (

@@ -1,4 +1,4 @@
-/** The cluster's registry as the server tells it. Pure. */
+/** API types and pure helpers for the cluster's registry. */
 import type { Service } from "../state";
 
 export interface Repository {
@@ -27,7 +27,7 @@ export interface Usage {
   thin: number;
 }
 
-/** What was removed. */
+/** What a garbage collection removed. */
 export interface Collected {
   manifests: number;
   blobs: number;
@@ -42,7 +42,10 @@ export interface Tag {
   at: string | null;
 }
 
-/** `team/app` and `1.0` of `localhost:5000/team/app:1.0@sha256:…`: the registry is the cluster's, whatever it is called. */
+/**
+ * Splits `localhost:5000/team/app:1.0@sha256:…` into `team/app`, `1.0` and the digest. The host is dropped because the
+ * cluster's registry can have any name.
+ */
 export function split(image: string): [repository: string, tag: string, digest: string] {
   const [named = "", digest = ""] = image.split("@");
   const [first = "", ...rest] = named.split("/");
@@ -53,7 +56,7 @@ export function split(image: string): [repository: string, tag: string, digest: 
     : [path, "latest", digest];
 }
 
-/** Services that run the image of a tag. */
+/** Returns the services that run the tagged image. */
 export function users(services: Iterable<Service>, repository: string, tag: Tag): Service[] {
   return [...services].filter((service) => {
     const [name, own, digest] = split(service.image);

@@ -12,7 +12,7 @@ import "./images.css";
 import { useLoaded } from "../ui/load";
 import type { Collected, Usage } from "./registry";
 
-const GRACE = 3600; // seconds: what a push that is under way has brought stays
+const GRACE = 3600; // seconds; protects data uploaded by pushes in progress
 
 export function Repositories() {
   const [usage, trouble, again] = useLoaded<Usage>("/shoal/v1/registry/usage");

@@ -12,7 +12,7 @@ import "./images.css";
 import { useLoaded } from "../ui/load";
 import { type Tag, users } from "./registry";
 
-/** The tags of one repository, and the services that run them. */
+/** Lists a repository's tags and the services that run them. */
 export function Tags({ repository }: { repository: string }) {
   const query = new URLSearchParams({ repository });
   const [tags, trouble, again] = useLoaded<Tag[]>(`/shoal/v1/registry/tags?${query}`);

@@ -2,12 +2,12 @@ import { useEffect, useState } from "preact/hooks";
 import { login, refusal } from "../session";
 import { leave, provider, type Provider } from "./provider";
 
-/** For users of `shoald --dashboard`, who have a token. */
+/** Renders the login form for `shoald --dashboard`, whose users have a token. */
 export function Login() {
   const [failed, setFailed] = useState(refusal.value);
   const [other, setOther] = useState<Provider>();
   const [busy, setBusy] = useState(false);
-  useEffect(() => void provider().then(setOther, () => undefined), []); // where it is away, a token still works
+  useEffect(() => void provider().then(setOther, () => undefined), []); // token login still works if this fails
   const enter = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
     const token = new FormData(event.target as HTMLFormElement).get("token");

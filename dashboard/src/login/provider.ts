@@ -1,12 +1,13 @@
 /**
- * Sign-in by the cluster's OpenID Connect provider: the browser goes there and comes back with a code, which the server exchanges.
- * What proves that both ways belong together stays in this tab.
+ * Login through the cluster's OpenID Connect provider. The browser is redirected to the provider and returns with a
+ * code, which the server exchanges. The state, nonce and PKCE verifier that bind the response to the request are stored
+ * in this tab.
  */
 import { get, send } from "../api";
 import { replace } from "../router";
 
 export interface Provider {
-  address: string; // "": there is none
+  address: string; // "" if no provider is configured
   name: string;
 }
 
@@ -14,7 +15,7 @@ interface Begun {
   state: string;
   nonce: string;
   verifier: string;
-  place: string; // in the page, to go on there
+  place: string; // URL fragment to restore after login
 }
 
 const PATH = "/shoal/v1/sign-in";
@@ -30,7 +31,7 @@ const random = (): string => base64(crypto.getRandomValues(new Uint8Array(48)));
 
 export const provider = (): Promise<Provider> => get<Provider>(PATH);
 
-/** Leaves the page. */
+/** Redirects the browser to the provider. */
 export async function leave({ address }: Provider): Promise<void> {
   const begun: Begun = { state: random(), nonce: random(), verifier: random(), place: location.hash };
   const digest = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(begun.verifier));
@@ -44,7 +45,7 @@ export async function leave({ address }: Provider): Promise<void> {
   location.assign(target);
 }
 
-/** The page's token, where the provider has just sent the browser back; else "". */
+/** Completes the login and returns the session token if the provider has just redirected back. Otherwise returns "". */
 export async function comeBack(): Promise<string> {
   const given = new URLSearchParams(location.search);
   if (!given.has("state")) return "";

@@ -1,17 +1,17 @@
-/** What programs write for terminals, as text with looks. Nothing here is ever markup. */
+/** Converts terminal output with ANSI escape sequences to styled text. The output is never treated as markup. */
 
 export interface Piece {
   text: string;
-  look: string; // classes of logs.css: "ink-1 bold"
+  look: string; // classes from logs.css, such as "ink-1 bold"
 }
 
-// CSI sequences, of which those that end in m say how text looks; OSC and other strings; all the rest.
+// Matches CSI sequences (those ending in m set the style), OSC and other control strings, and all other escapes.
 // eslint-disable-next-line no-control-regex
 const SEQUENCE =
   /\x1b(?:\[([0-9;:]*)[0-?]*[ -/]*([@-~])|\][^\x07\x1b]*(?:\x07|\x1b\\)|[PX^_][^\x1b]*\x1b\\|[ -/]*[0-~])/g;
-const HIDDEN = /(?![\t\u00ad\u200c\u200d])[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu; // but for what many scripts and emoji need
+const HIDDEN = /(?![\t\u00ad\u200c\u200d])[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu; // except those that many scripts and emoji need
 
-/** The same text, with characters that have no shape, or turn the direction of writing, as `\x07` and `\u202e`. */
+/** Replaces invisible and bidirectional control characters with escapes such as `\x07` and `\u202e`. */
 export function visible(text: string): string {
   return text.replace(HIDDEN, (char) => {
     const code = char.codePointAt(0)!;
@@ -19,12 +19,12 @@ export function visible(text: string): string {
   });
 }
 
-/** What one reads of a line: `pieces` together. */
+/** Returns a line's unstyled text, which equals the concatenation of its `pieces`. */
 export function plain(text: string): string {
   return visible(text.replace(SEQUENCE, ""));
 }
 
-/** The line's text with its colours. */
+/** Splits a line into styled pieces. */
 export function pieces(text: string): Piece[] {
   const found: Piece[] = [];
   const state = new Look();
@@ -48,7 +48,7 @@ const STYLES: Record<number, string> = {
   4: "underline",
   7: "inverse",
   9: "strike",
-  9901: "field", // of a line of JSON, by levels.ts
+  9901: "field", // a JSON log field, marked by levels.ts
 };
 const ENDS: Record<number, string[]> = {
   9902: ["field"],
@@ -68,7 +68,7 @@ class Look {
     return [this.ink, this.ground, ...this.styles].filter(Boolean).join(" ");
   }
 
-  /** `codes` as "1;31" or "38;5;196". */
+  /** Applies SGR parameters such as "1;31" or "38;5;196". */
   apply(codes: string): void {
     const numbers = codes.split(/[;:]/).map(Number);
     for (let i = 0; i < numbers.length; i++) {
@@ -92,7 +92,7 @@ class Look {
   }
 }
 
-/** One of the eight colours that the page has in light and dark, for one of 256. */
+/** Maps a 256-color index to one of the eight colors that the light and dark themes define. */
 function indexed(colour: number): number {
   if (colour < 16) return colour % 8;
   if (colour > 231) return colour > 243 ? 7 : 0;

@@ -1,10 +1,10 @@
-/** The lines that the page keeps: in the order of time, and never too many. */
+/** A bounded buffer of log lines, sorted by time. */
 import type { Line } from "./frames";
 
 export const MOST = 50_000; // lines
-const LARGEST = 40_000_000; // characters of all lines
+const LARGEST = 40_000_000; // total characters
 
-/** The first place of a line that is newer than `at`. */
+/** Returns the index of the first line newer than `at`. */
 function after(lines: readonly Line[], at: string): number {
   let [low, high] = [0, lines.length];
   while (low < high) {
@@ -15,7 +15,10 @@ function after(lines: readonly Line[], at: string): number {
   return low;
 }
 
-/** `old` with `news` between them where they belong by time: tasks' logs arrive one after another. The oldest go. */
+/**
+ * Merges `news` into `old` by timestamp, because the logs of different tasks arrive one after another. Drops the oldest
+ * lines to stay within the limits.
+ */
 export function kept(old: readonly Line[], news: readonly Line[], most = MOST, largest = LARGEST): readonly Line[] {
   if (!news.length) return old;
   const sorted = [...news].sort((a, b) => (a.at < b.at ? -1 : a.at > b.at ? 1 : 0));

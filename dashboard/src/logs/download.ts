@@ -1,7 +1,7 @@
 import type { Line } from "./frames";
 import type { Writer } from "./view";
 
-/** The lines as a file would have them, without colours. */
+/** Formats lines as plain text without colors. */
 export function written(lines: readonly Line[], writer: ((task: string) => Writer) | null): string {
   return lines
     .map(
@@ -11,7 +11,7 @@ export function written(lines: readonly Line[], writer: ((task: string) => Write
     .join("");
 }
 
-/** Lets the browser keep them as a file. */
+/** Downloads the lines as a file. */
 export function save(lines: readonly Line[], name: string, writer: ((task: string) => Writer) | null): void {
   const address = URL.createObjectURL(new Blob([written(lines, writer)], { type: "text/plain" }));
   const anchor = document.createElement("a");

@@ -1,4 +1,4 @@
-/** One log, followed for as long as a page shows it. */
+/** Follows a log stream while a page displays it. */
 import { signal } from "@preact/signals";
 import { ApiError, chunks } from "../api";
 import { MOST, kept } from "./book";
@@ -6,17 +6,20 @@ import { type Line, Lines, reader } from "./frames";
 
 export type State = "waiting" | "live" | "ended" | { lost: string };
 
-const TOGETHER = 100; // ms: lines that arrive in this time are drawn at once
-const AGAIN = 3000; // ms
-const OVERLAP = 10; // seconds that are asked for again, for tasks whose lines come late
-const SETTLED = 2000; // ms in which the past begins to arrive, if there is any
+const TOGETHER = 100; // ms; lines within this window are rendered in one batch
+const AGAIN = 3000; // ms; reconnect delay
+const OVERLAP = 10; // seconds requested again on reconnect, to catch lines that arrive late
+const SETTLED = 2000; // ms to wait for the first historical lines, if there are any
 
-/** `path`: of the API; `tail`: lines of the past of each task; `ends`: whether the log is over when the server ends its answer. */
+/**
+ * Streams the log at the API path `path`, starting with the last `tail` lines of each task. When the server ends the
+ * response, `ends` decides whether the log is complete or the follower reconnects.
+ */
 export class Follower {
   readonly lines = signal<readonly Line[]>([]);
   readonly state = signal<State>("waiting");
   private readonly stop = new AbortController();
-  private readonly last = new Map<string, string>(); // each task's newest line
+  private readonly last = new Map<string, string>(); // timestamp of each task's newest line
   private news: Line[] = [];
   private timer: ReturnType<typeof setTimeout> | undefined;
 
@@ -41,7 +44,7 @@ export class Follower {
         if (this.ends()) lost = "";
       } catch (error) {
         lost = error instanceof Error ? error.message : String(error);
-        if (error instanceof ApiError && error.status === 404 && this.lines.peek().length) lost = ""; // it was removed
+        if (error instanceof ApiError && error.status === 404 && this.lines.peek().length) lost = ""; // the source was removed
       }
       if (this.stop.signal.aborted) return;
       this.draw();

@@ -1,21 +1,21 @@
-/** A log's bytes, as the server sends them, to lines. Pure: chunks go in, lines come out. */
+/** Parses the server's log byte stream into lines. Performs no I/O. */
 import { plain } from "./ansi";
 import { type Level, NONE, fieldsOf, levelOf } from "./levels";
 
 export interface Line {
-  at: string; // RFC 3339 in UTC with nine digits of a second: such texts sort by time
-  task: string; // its id
+  at: string; // RFC 3339 in UTC with nine fractional digits, so string order is time order
+  task: string; // task ID
   error: boolean; // written to standard error
   level: Level;
-  text: string; // as it was written, without its end; of JSON, its fields
-  json?: string; // as it was written
-  plain: string; // as one reads it
-  cells: number; // its width in characters of a terminal
-  odd: boolean; // has characters whose width only the browser knows
+  text: string; // raw text without the line ending; for JSON, the formatted fields
+  json?: string; // the original JSON
+  plain: string; // text without escape sequences
+  cells: number; // width in terminal cells
+  odd: boolean; // has characters whose width only the browser can measure
 }
 
-const HEAD = 8; // bytes before each frame: the stream, three zeros, the length
-const LONGEST = 65_536; // characters of a line: what is longer goes on in the next one
+const HEAD = 8; // frame header bytes: the stream, three zeros, the length
+const LONGEST = 65_536; // characters; longer lines are split
 const BLANK = 32;
 const NEWLINE = 10;
 
@@ -29,7 +29,7 @@ function joined(a: Uint8Array, b: Uint8Array): Uint8Array {
   return both;
 }
 
-/** Docker's multiplexed stream. */
+/** Parses Docker's multiplexed stream format. */
 export class Frames {
   private rest: Uint8Array = new Uint8Array();
 
@@ -47,7 +47,7 @@ export class Frames {
   }
 }
 
-/** A terminal's log has no frames: each of its lines is one. */
+/** Parses a TTY log, which is not multiplexed, treating each line as a frame. */
 export class Raw {
   private rest: Uint8Array = new Uint8Array();
 
@@ -62,7 +62,7 @@ export class Raw {
   }
 }
 
-/** For the log that begins with this chunk: frames begin with the number of a stream, a terminal's lines with a year. */
+/** Selects a parser from the first chunk: a frame starts with a stream number, a TTY line with a timestamp's year. */
 export const reader = (first: Uint8Array): Frames | Raw => (first[0]! < BLANK ? new Frames() : new Raw());
 
 interface Open {
@@ -71,15 +71,18 @@ interface Open {
   decoder: TextDecoder;
 }
 
-/** Lines of frames `TIME LABELS text`, as the server writes them with timestamps and details. Long lines come in several frames. */
+/**
+ * Assembles lines from `TIME LABELS text` frames, the server's format with timestamps and details enabled. A long line
+ * spans several frames.
+ */
 export class Lines {
-  private readonly open = new Map<string, Open>(); // lines that have not ended, by task and stream
-  private readonly levels = new Map<string, Level>(); // of the last lines
-  private readonly tasks = new Map<string, string>(); // by labels
+  private readonly open = new Map<string, Open>(); // incomplete lines, by task and stream
+  private readonly levels = new Map<string, Level>(); // level of the previous line, by task and stream
+  private readonly tasks = new Map<string, string>(); // task IDs, by label string
   private readonly ascii = new TextDecoder("latin1");
   private readonly whole = new TextDecoder();
 
-  /** Undefined while the line goes on. */
+  /** Adds a frame and returns the completed line, or undefined if the line continues. */
   add([stream, data]: Frame): Line | undefined {
     const time = data.indexOf(BLANK);
     const end = data.indexOf(BLANK, time + 1);
@@ -101,7 +104,7 @@ export class Lines {
     return this.judged(lineOf(line.at, task, stream === 2, written(line.text)));
   }
 
-  /** What is indented belongs to the line before it, as the rest of a trace. */
+  /** Gives an indented line the level of the previous line, as in a stack trace. */
   private judged(line: Line): Line {
     const key = `${line.error} ${line.task}`;
     if (/^\s/.test(line.plain)) line.level ||= this.levels.get(key) ?? NONE;
@@ -130,7 +133,7 @@ export function lineOf(at: string, task: string, error: boolean, written: string
   return json ? { ...line, json: written } : line;
 }
 
-/** About right: East Asian characters and emoji take two cells, tabs go on to the next eighth. */
+/** Estimates the width in cells: East Asian characters and emoji take two, and tab stops are eight apart. */
 function width(text: string): number {
   let cells = 0;
   for (const char of text) cells += char === "\t" ? 8 - (cells % 8) : char > "\u1100" ? 2 : 1;

@@ -10,13 +10,13 @@ import "./logs.css";
 
 const RUNS = ["starting", "running"];
 
-/** The logs of `?stack=NAME`, `?service=ID`, `?task=ID` or `?container=ID`. */
+/** Shows the logs selected by `?stack=NAME`, `?service=ID`, `?task=ID` or `?container=ID`. */
 export default function Logs({ query }: PageProps) {
   const said = (name: string): string => query.get(name) ?? "";
   const [stack, task, container] = [said("stack"), said("task"), said("container")];
   const service = said("service") || (tasks.value.get(task)?.service ?? "");
   const key = container || task || stack || service;
-  const subject = useRef<{ key: string; found: Subject } | null>(null); // stays when what it is about is removed
+  const subject = useRef<{ key: string; found: Subject } | null>(null); // retained after the source is removed
   if (subject.current?.key !== key) {
     const found = subjectOf(stack, service, task, container);
     subject.current = found && { key, found };

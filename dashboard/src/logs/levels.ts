@@ -1,4 +1,4 @@
-/** How grave a line is, by the word that its program wrote for that, and lines of JSON as one reads them. Pure. */
+/** Pure functions that detect a log line's severity and format JSON log lines for reading. */
 
 export const [NONE, DEBUG, INFO, WARN, ERROR] = [0, 1, 2, 3, 4] as const;
 export type Level = 0 | 1 | 2 | 3 | 4;
@@ -15,8 +15,11 @@ const NUMBERS: [number, Level][] = [
   [40, WARN],
   [30, INFO],
   [10, DEBUG],
-]; // of pino and bunyan
-/* Near a line's beginning a word tells its level in capitals, in brackets, behind `level=` or before a colon. Others are a part of a sentence. */
+]; // numeric levels of pino and bunyan
+/*
+ * A word near the start of a line counts as its level if it is uppercase, in brackets, after `level=` or before a
+ * colon. Otherwise it is treated as part of the message.
+ */
 const SIGNS = [
   /^.{0,60}?\b(ERR(?:OR)?|CRIT(?:ICAL)?|FATAL|PANIC|SEVERE|WARN(?:ING)?|NOTICE|INFO|DEBUG|TRACE)\b/,
   /^.{0,60}?(?:[[<]|\b(?:level|lvl|severity)="?)(emerg|alert|crit|fatal|panic|err|warn|notice|info|debug|trace)/i,
@@ -37,13 +40,16 @@ export function levelOf(text: string): Level {
 
 const MESSAGE = ["message", "msg", "event"];
 const LEVEL = ["level", "severity", "lvl", "levelname", "log.level"];
-const TIME = new Set(["time", "timestamp", "ts", "@timestamp", "asctime"]); // which the log has itself
-export const [FIELD, FIELD_END] = ["\x1b[9901m", "\x1b[9902m"]; // as ansi.ts reads it: a look of our own
+const TIME = new Set(["time", "timestamp", "ts", "@timestamp", "asctime"]); // omitted: the log has its own timestamps
+export const [FIELD, FIELD_END] = ["\x1b[9901m", "\x1b[9902m"]; // private SGR codes that ansi.ts interprets
 
 const shown = (value: unknown): string =>
   typeof value === "string" && /^[^\s"=]+$/.test(value) ? value : JSON.stringify(value);
 
-/** `{"level":"warn","msg":"slow","ms":900}` as `slow ms=900`, with its level; null for what is no object in JSON. */
+/**
+ * Formats `{"level":"warn","msg":"slow","ms":900}` as `slow ms=900` and extracts the level. Returns null if `text` is
+ * not a JSON object.
+ */
 export function fieldsOf(text: string): { text: string; level: Level } | null {
   if (!text.startsWith("{") || !text.trimEnd().endsWith("}")) return null;
   let found: Record<string, unknown>;

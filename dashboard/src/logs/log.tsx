@@ -12,18 +12,18 @@ import { State } from "./state";
 import { View } from "./view";
 import { shortName, writers } from "./writers";
 
-const PHONE = innerWidth <= 760; // where names are short
-const FIRST = 10_000; // lines of the past, of all tasks together
+const PHONE = innerWidth <= 760; // phones show shortened names
+const FIRST = 10_000; // historical lines to load, across all tasks
 
 export interface Subject {
-  name: string; // for files
-  path: string; // of the log, in the API
-  /** The services whose tasks write here; none where there is only one that writes. */
+  name: string; // used to name downloads
+  path: string; // API path of the log
+  /** The services whose tasks write to this log. Empty if there is a single source. */
   services: readonly Service[];
-  over: () => boolean; // whether nothing more can come
+  over: () => boolean; // whether the log can receive no more lines
 }
 
-/** A log with what one looks for in it. */
+/** Shows a log with its search and filter controls. */
 export function Log({ name, path, services, over }: Subject) {
   const follower = useMemo(() => {
     const tasks = services.reduce((sum, { id }) => sum + (tasksOfService.peek().get(id)?.length ?? 0), 0);
@@ -79,7 +79,7 @@ export function Log({ name, path, services, over }: Subject) {
             onKeyDown={(event) => {
               if (event.key !== "Enter") return;
               event.preventDefault();
-              go(event.shiftKey ? 1 : -1); // the newest is what one looks for
+              go(event.shiftKey ? 1 : -1); // search from newest to oldest
             }}
           />
           {wanted && (

@@ -1,13 +1,13 @@
-/** Looking for a text in lines. */
+/** Text search in log lines. */
 import { type Piece, pieces } from "./ansi";
 import type { Line } from "./frames";
 
-/** What is looked for, in capitals or not; null where it is nothing. */
+/** Returns a case-insensitive pattern for the literal `text`, or null if it is empty. */
 export function pattern(text: string): RegExp | null {
   return text ? new RegExp(text.replace(/[\\^$.*+?()[\]{}|/]/g, "\\$&"), "gi") : null;
 }
 
-const answers = new WeakMap<Line, [RegExp, boolean]>(); // each line is asked once
+const answers = new WeakMap<Line, [RegExp, boolean]>(); // caches each line's match result
 
 export function matches(line: Line, wanted: RegExp): boolean {
   const known = answers.get(line);
@@ -22,11 +22,11 @@ export interface Part extends Piece {
   hit: boolean;
 }
 
-/** The line's pieces, cut where a hit begins and ends. */
+/** Splits the line's styled pieces at match boundaries. */
 export function parts(line: Line, wanted: RegExp | null): Part[] {
   const hits = wanted ? [...line.plain.matchAll(wanted)].map((hit) => [hit.index, hit.index + hit[0].length]) : [];
   const found: Part[] = [];
-  let at = 0; // in the whole line
+  let at = 0; // offset in the whole line
   for (const { text, look } of pieces(line.text)) {
     const end = at + text.length;
     const edges = hits.flat().filter((edge) => edge > at && edge < end);

@@ -9,7 +9,7 @@ interface Props {
   lines: number;
 }
 
-/** Whether more lines may come, and what is in the way. */
+/** Shows whether the log is still streaming, and any connection error. */
 export function State({ follower, paused, lines }: Props) {
   const now = follower.state.value;
   const shown = count(lines, "line");

@@ -1,4 +1,4 @@
-/** Lines as a page of a log: only those in sight are drawn, and the place that one reads stays where it is. */
+/** A virtualized log view. It renders only the visible lines and keeps the reading position stable. */
 import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { Icon } from "../ui/icon";
@@ -6,12 +6,12 @@ import type { Line } from "./frames";
 import { CLASSES } from "./levels";
 import { parts } from "./search";
 
-const ROW = 20; // px, as --logs-row in the styles
-const NEAR = 6 * ROW; // px: whoever goes down to there follows the end again
-const SPARE = 600; // px that are drawn above and below
+const ROW = 20; // px; must match --logs-row in logs.css
+const NEAR = 6 * ROW; // px; scrolling down to within this distance of the end resumes following
+const SPARE = 600; // px rendered above and below the viewport
 
 export interface Writer {
-  text: string; // the name, for files
+  text: string; // the name used in downloads
   name: ComponentChildren;
   title: string;
   hue: number;
@@ -22,26 +22,26 @@ interface Props {
   wanted: RegExp | null;
   times: boolean;
   wrap: boolean;
-  /** Who wrote a line; null where all are of one task. */
+  /** Looks up the source of a line. Null if all lines come from one task. */
   writer: ((task: string) => Writer) | null;
-  /** The longest name of a writer, in letters. */
+  /** The length of the longest source name, in characters. */
   names: number;
-  /** The line to go to, anew with each new object. */
+  /** The line to jump to. Each new object triggers a jump, even to the same line. */
   goal: { line: Line } | null;
-  /** What happens with a field of a line of JSON that somebody chooses. */
+  /** Called when the user selects a field of a JSON line. */
   sift: (field: string) => void;
 }
 
 const two = (number: number): string => String(number).padStart(2, "0");
 
-/** The time of day here, to the millisecond. */
+/** Formats a timestamp as local time of day with milliseconds. */
 export function clock(at: string): string {
   const date = new Date(at);
   const parts = [date.getHours(), date.getMinutes(), date.getSeconds()].map(two);
   return `${parts.join(":")}.${String(date.getMilliseconds()).padStart(3, "0")}`;
 }
 
-/** Where each line begins, in pixels, and at last where they end. */
+/** Returns each line's top offset in pixels, followed by the total height. */
 function places(lines: readonly Line[], columns: number, measured: ReadonlyMap<Line, number>): Float64Array {
   const found = new Float64Array(lines.length + 1);
   lines.forEach((line, index) => {
@@ -51,7 +51,7 @@ function places(lines: readonly Line[], columns: number, measured: ReadonlyMap<L
   return found;
 }
 
-/** The last line that begins at or above `place`. */
+/** Returns the index of the last line that starts at or above the offset `place`. */
 function at(places: Float64Array, place: number): number {
   let [low, high] = [0, Math.max(places.length - 2, 0)];
   while (low < high) {
@@ -67,10 +67,10 @@ export function View({ lines, wanted, times, wrap, writer, names, goal, sift }: 
   const probe = useRef<HTMLSpanElement>(null);
   const [size, setSize] = useState({ height: 600, columns: 80 });
   const [top, setTop] = useState(0);
-  const [away, setAway] = useState(false); // from the end
+  const [away, setAway] = useState(false); // whether the view is scrolled away from the end
   const [measured, setMeasured] = useState<ReadonlyMap<Line, number>>(new Map());
-  const anchor = useRef<{ line: Line; offset: number } | null>(null); // what is at the top, while one reads there
-  const before = useRef(0); // where one was: whoever goes up leaves the end with the first pixel
+  const anchor = useRef<{ line: Line; offset: number } | null>(null); // the top line, while scrolled away
+  const before = useRef(0); // previous scroll offset; scrolling up by any amount stops following
   const columns = wrap ? size.columns : 0;
   const starts = useMemo(() => places(lines, columns, measured), [lines, columns, measured]);
   const whole = starts[lines.length]!;
@@ -110,7 +110,7 @@ export function View({ lines, wanted, times, wrap, writer, names, goal, sift }: 
     if (goal && lines.includes(goal.line)) goTo(goal.line);
   }, [goal]);
 
-  // Lines come and go above, widths change: what one reads stays, and so does the end.
+  // When lines are added or dropped, or the width changes, keep the view on the anchor line or at the end.
   useLayoutEffect(() => {
     const held = anchor.current;
     let place = whole;
@@ -129,7 +129,7 @@ export function View({ lines, wanted, times, wrap, writer, names, goal, sift }: 
   const last = Math.min(lines.length, at(starts, from + size.height + SPARE) + 1);
   const drawn = lines.slice(first, last);
 
-  // The browser alone knows how wide some scripts are.
+  // Measure lines in scripts whose width only the browser can determine.
   useLayoutEffect(() => {
     if (!columns) return;
     const found = new Map<Line, number>();

@@ -4,13 +4,16 @@ import type { Writer } from "./view";
 
 const HUES = 7;
 
-/** Without its stack's. */
+/** Returns the service name without its stack prefix. */
 export const shortName = ({ name, stack }: Service): string => (stack ? name.replace(`${stack}_`, "") : name);
 
-/** How each task is told from the others: by its slot, or by its node where there is one on each. `several`: services. */
+/**
+ * Returns a function that labels a task by its slot, or by its node for global services. `several` is true if the log
+ * combines several services.
+ */
 export function writers(several: boolean): (id: string) => Writer {
   const known = new Map<string, Writer>();
-  const seen: string[] = []; // services: each has a colour where there are several
+  const seen: string[] = []; // service IDs; each gets its own color if there are several
   return (id) => {
     const found = known.get(id);
     if (found) return found;

@@ -1,8 +1,8 @@
-/** What `shoal doctor` finds, as the page shows it. Pure. */
+/** Pure functions that format the findings of `shoal doctor` for display. */
 import type { Tone } from "../ui/mark";
 
 export interface Finding {
-  level: string; // error, warning, unknown, repaired: the server sends the worst first
+  level: string; // error, warning, unknown or repaired; the server sends the most severe first
   topic: string;
   text: string;
   next: string;
@@ -20,7 +20,7 @@ export interface Group extends Omit<Finding, "node"> {
 
 export const TONES: Record<string, Tone> = { error: "bad", warning: "warn", unknown: "off", repaired: "good" };
 
-/** What is the same on several nodes is told once. */
+/** Merges identical findings from different nodes. */
 export function grouped(findings: readonly Finding[]): Group[] {
   const same = new Map<string, Group>();
   for (const { node, ...finding } of findings) {
@@ -32,7 +32,7 @@ export function grouped(findings: readonly Finding[]): Group[] {
   return [...same.values()];
 }
 
-/** `node1, node2 and 7 more`. */
+/** Formats a node list as `node1, node2 and 7 more`. */
 export function where(nodes: readonly string[], most = 4): string {
   if (!nodes.length) return "The cluster";
   const left = nodes.length - most;

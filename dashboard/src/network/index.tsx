@@ -11,11 +11,11 @@ import { count } from "../ui/units";
 import { type Checkup, type Group, TONES, grouped, where } from "./findings";
 import "./network.css";
 
-const NETWORK = ["network", "firewall"]; // what `shoal network doctor` looks at
+const NETWORK = ["network", "firewall"]; // the topics that `shoal network doctor` checks
 
 type Result = { found: Checkup; at: number } | { failed: string };
 
-/** What is wrong with the nodes' networks and with the nodes, the worst first, each with the next step. */
+/** Lists network and node problems, most severe first, each with a suggested fix. */
 export default function Doctor(_: PageProps) {
   const [result, setResult] = useState<Result | null>(null);
   const [busy, setBusy] = useState(true);

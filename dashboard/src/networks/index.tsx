@@ -23,7 +23,7 @@ interface Network extends Thing {
   subnets: string;
 }
 
-const OWN = new Set(["bridge", "host", "none"]); // that each node has
+const OWN = new Set(["bridge", "host", "none"]); // built-in networks of every node
 
 export default function Networks() {
   const [found, trouble, again] = useLoaded<Told[]>("/networks");

@@ -14,7 +14,7 @@ interface Balance {
   Moves: { ID: string; Task: string; From: string; To: string }[];
 }
 
-/** Which tasks would move to nodes that have joined or come back, before they do. */
+/** Previews which tasks would move to new or recovered nodes, and starts the rebalance. */
 export function Rebalance({ onClose }: { onClose: () => void }) {
   const [found, trouble] = useLoaded<Balance>(`${BALANCE}?plan=1`);
   const [chosen, setChosen] = useState<boolean>();

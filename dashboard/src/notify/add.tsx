@@ -11,7 +11,7 @@ const FORMS = [
   ["ntfy", "ntfy"],
 ] as const;
 
-/** A new receiver. Its address and password are never shown again. */
+/** Renders the dialog that adds a receiver. Its address and password are never displayed again. */
 export function Add({ onClose }: { onClose: () => void }) {
   const [name, setName] = useState("");
   const [address, setAddress] = useState("");

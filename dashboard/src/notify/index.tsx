@@ -13,7 +13,7 @@ import { PATH, type Receiver, deliveryHealth } from "./receivers";
 
 const path = ({ Spec }: Receiver): string => `${PATH}/${encodeURIComponent(Spec.Name)}`;
 
-/** Who is told when something fails or heals, and whether messages arrive. For admins. */
+/** Lists the receivers of failure and recovery notifications with their delivery status. Admins only. */
 export default function Notify() {
   const [found, trouble, again] = useLoaded<Receiver[]>(PATH);
   const [adding, setAdding] = useState(false);

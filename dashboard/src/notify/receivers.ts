@@ -1,4 +1,4 @@
-/** Who is told when something fails or heals, as the API has it. Pure. */
+/** API types and pure helpers for notification receivers. */
 import type { Health } from "../health";
 
 export const PATH = "/shoal/v1/cluster/receivers";
@@ -32,7 +32,7 @@ export interface Wish {
 
 export const isMail = (address: string): boolean => /^smtps?:/i.test(address.trim());
 
-/** Words that are separated by commas or spaces. */
+/** Splits text at commas and whitespace. */
 export const words = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
 
 export function deliveryHealth({ Trouble }: Receiver): Health {

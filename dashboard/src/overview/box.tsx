@@ -29,7 +29,7 @@ interface Props {
   columns: number;
 }
 
-/** A node with its tasks, or those that wait for a node. */
+/** Shows a node with its tasks, or the unassigned tasks if there is no node. */
 export const NodeBox = memo(
   function NodeBox({ node, tasks, columns }: Props) {
     const { tone, word } = node ? nodeHealth(node) : { tone: "warn" as const, word: "" };

@@ -16,7 +16,7 @@ import "./overview.css";
 import { boxes } from "./school";
 import { troubles } from "./troubles";
 
-const FIRST = 8; // troubles that are shown before one asks for all
+const FIRST = 8; // problems shown until the user expands the list
 
 const addresses = signal<readonly Address[]>([]);
 const found = computed(() =>
@@ -63,7 +63,7 @@ function Troubles() {
   );
 }
 
-/** Services that are on their way somewhere. They come and go, so they have one line, always. */
+/** Lists services that are converging. The list changes often, so it always occupies exactly one line. */
 function Changing() {
   const busy = [...services.value.values()].filter((service) => health.value.get(service.id)?.tone === "busy");
   return (

@@ -1,14 +1,14 @@
-/** Which tasks each node's box shows, in which order. Pure. */
+/** Pure functions that select and order the tasks in each node's box. */
 import type { Node, Service, Task } from "../state";
 import { nodeHealth } from "../health";
 import { RANK, byName } from "../ui/order";
 
 export interface Box {
-  node: Node | undefined; // undefined: tasks that wait for a node
+  node: Node | undefined; // undefined for unassigned tasks
   tasks: Task[];
 }
 
-/** Nodes that are not well come first; tasks of a service stand together. */
+/** Returns the boxes with unhealthy nodes first and tasks grouped by service. */
 export function boxes(
   nodes: ReadonlyMap<string, Node>,
   services: ReadonlyMap<string, Service>,

@@ -1,4 +1,4 @@
-/** What is wrong in the cluster, the worst first, and why. Pure. */
+/** Pure functions that list the cluster's problems and their causes, most severe first. */
 import { type ServiceHealth, nodeHealth } from "../health";
 import { link } from "../address";
 import type { Node, Service, Task } from "../state";
@@ -16,11 +16,11 @@ export interface Trouble {
 }
 
 interface Ranked extends Trouble {
-  rank: number; // the lowest comes first
+  rank: number; // sorted in ascending order
 }
 
-const AGAIN = 3; // tasks of one service that have failed lately: more than bad luck
-const LATELY = 600; // seconds
+const AGAIN = 3; // recent task failures that mark a service as failing repeatedly
+const LATELY = 600; // seconds for which a failure counts as recent
 const FAILED = new Set(["failed", "rejected"]);
 
 function managers(nodes: readonly Node[]): Ranked[] {
@@ -38,7 +38,10 @@ function node(node: Node): Ranked | undefined {
   return { key: node.id, tone, what, why, href: link("nodes", node.id), rank: tone === "bad" ? 2 : 5 };
 }
 
-/** `failed`: its tasks that did so lately. Who fails again and again runs in between: that is no news each time. */
+/**
+ * Returns a service's problem, if any. `failed` holds its recently failed tasks, so that a crash-looping service stays
+ * listed while it briefly runs between failures.
+ */
 function service(service: Service, health: ServiceHealth, failed: readonly Task[]): Ranked | undefined {
   const { tone, word, why, running, wanted } = health;
   const found = { key: service.id, tone, why, href: link("services", service.id) };
@@ -57,12 +60,12 @@ function service(service: Service, health: ServiceHealth, failed: readonly Task[
   return undefined;
 }
 
-/** Addresses that nobody reaches though their services run, and nodes that lead to none. */
+/** Yields routes that are unreachable although their services are running, and nodes that route no traffic. */
 function* web(addresses: readonly Address[], health: ReadonlyMap<string, ServiceHealth>): Generator<Ranked> {
   for (const address of addresses) {
     const running = health.get(address.ServiceID)?.running ?? 0;
     const { tone, word, why } = addressHealth(address, running);
-    if (!running || (tone !== "bad" && tone !== "warn")) continue; // without tasks it is the service's trouble
+    if (!running || (tone !== "bad" && tone !== "warn")) continue; // with no tasks, the service is reported instead
     const what = `${address.Address} ${tone === "bad" ? `is ${word}` : word}`;
     const key = `${address.Address} ${address.ServiceID}`;
     yield { key, tone, what, why, href: link("web", address.Address), rank: tone === "bad" ? 1 : 5 };
@@ -73,7 +76,7 @@ function* web(addresses: readonly Address[], health: ReadonlyMap<string, Service
   }
 }
 
-/** `now` in Unix seconds: what failed long ago is history. */
+/** Lists the cluster's problems. `now` is in Unix seconds and is used to ignore old failures. */
 export function troubles(
   nodes: Iterable<Node>,
   services: Iterable<Service>,

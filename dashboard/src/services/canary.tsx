@@ -15,7 +15,7 @@ const approve = (service: Service): Promise<boolean> =>
     `The other tasks of ${service.name} are updated, too.`,
   );
 
-/** An update that only some tasks have so far, with what its user wants to know before it goes on. */
+/** Shows a canary update with the metrics that the user needs to decide whether to continue it. */
 export function Canary({ service, tasks }: { service: Service; tasks: readonly Task[] }) {
   const usage = useUsage();
   const mean = (side: Side, figure: typeof CPU | typeof MEMORY, show: (value: number) => string): string => {

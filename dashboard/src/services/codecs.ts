@@ -1,8 +1,10 @@
-/** Values of a service's specification as users read and write them. What cannot be read is an Error with a sentence. Pure. */
+/**
+ * Pure codecs between service spec values and editable text. Invalid input throws an Error with a user-facing message.
+ */
 
 export interface Codec<T> {
   show: (value: T) => string;
-  /** Undefined takes the value away. */
+  /** Parses the text. Returning undefined removes the value from the spec. */
   read: (text: string, before: T | undefined) => T | undefined;
 }
 
@@ -13,9 +15,9 @@ function number(text: string): number {
   return Number(text);
 }
 
-export type AnyCodec = Codec<any>; // a path of a specification says nothing of its type
+export type AnyCodec = Codec<any>; // a spec path carries no type information
 
-/** A number, or so many of a unit. */
+/** Returns a codec for a number that is displayed in multiples of `unit`. */
 export const figure = (unit = 1): Codec<number> => ({
   show: (value) => (value ? String(value / unit) : ""),
   read: (text) => (text ? Math.round(number(text) * unit) : undefined),
@@ -81,15 +83,18 @@ function split(text: string): string[] {
   return word === undefined ? found : [...found, word];
 }
 
-/** A command, quoted as in a shell. */
+/** A command with shell quoting. */
 export const words: Codec<string[]> = {
   show: (value) => value.map(quoted).join(" "),
   read: (text) => (text.trim() ? split(text) : undefined),
 };
 
-const BREAK = "↵"; // a new line within an entry
+const BREAK = "↵"; // represents a newline within an entry
 
-/** One entry a line. Entries whose line has not changed stay what they are, with all that the line does not say. */
+/**
+ * Returns a codec for a list with one entry per line. An entry whose line is unchanged is preserved, including fields
+ * that the line does not show.
+ */
 export const lines = <T>(show: (one: T) => string, read: (line: string) => T): Codec<T[]> => ({
   show: (value) => value.map((one) => show(one).replaceAll("\n", BREAK)).join("\n"),
   read: (text, before = []) => {
@@ -115,7 +120,7 @@ export const labels: Codec<Record<string, string>> = {
   },
 };
 
-/** What stands in a shell's hands, as Docker writes it; `none` switches off what the image has. */
+/** A health check command, stored in Docker's `CMD-SHELL` form. `none` disables the image's health check. */
 export const check: Codec<string[]> = {
   show: ([kind, ...rest]) => (kind === "NONE" ? "none" : kind === "CMD" ? words.show(rest) : rest.join(" ")),
   read: (text) => (text ? (text === "none" ? ["NONE"] : ["CMD-SHELL", text]) : undefined),

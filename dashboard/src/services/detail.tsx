@@ -65,7 +65,7 @@ function Actions({ service, running }: { service: Service; running: number }) {
   );
 }
 
-/** What people ask of it, by which addresses. */
+/** Shows a service's web addresses and their request metrics. */
 function People({ urls, service }: { urls: readonly string[]; service: string }) {
   return (
     <section aria-label="Web addresses">

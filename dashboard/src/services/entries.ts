@@ -1,6 +1,6 @@
-/** What stands in a service's lists, one entry a line, as `docker` and compose files write it. Pure. */
+/** Pure codecs for the lists in a service spec, one entry per line, in the syntax of `docker` and compose files. */
 
-/** Names by ids. */
+/** Maps object IDs to names. */
 export interface Names {
   networks: ReadonlyMap<string, string>;
   secrets: ReadonlyMap<string, string>;

@@ -1,8 +1,11 @@
-/** A service's settings: where its specification has each, and how users read and write it. All else of it stays as it is. Pure. */
+/**
+ * Defines the editable service settings, each with its spec path and codec. Editing preserves the rest of the spec. All
+ * functions are pure.
+ */
 import { type AnyCodec, type Codec, bytes, check, figure, labels, lines, plain, settings, time, words } from "./codecs";
 import { type Names, config, mount, network, port, secret } from "./entries";
 
-/** As far as the page knows it. */
+/** The part of the service spec that the dashboard uses. */
 export interface Spec {
   Name: string;
   TaskTemplate: {
@@ -19,23 +22,23 @@ export interface Field {
   title: string;
   path: string;
   codec: AnyCodec;
-  /** How it is written, for those who see an empty field. */
+  /** A placeholder that shows the syntax in an empty field. */
   example?: string;
-  /** What one can choose; "" is the usual. */
+  /** The allowed values. "" selects the default. */
   choices?: readonly string[];
-  /** Whether it may have several lines. */
+  /** Whether the value can span several lines. */
   long?: boolean;
 }
 
 const [CONTAINER, TASK] = ["TaskTemplate.ContainerSpec", "TaskTemplate"];
 const HEALTH = `${CONTAINER}.Healthcheck`;
 
-/** The image's name as users write it: without the digest that was recorded with it. */
+/** Strips the pinned digest from an image reference. */
 export const plainImage = (image: string): string => image.replace(/@sha256:[0-9a-f]{64}$/, "");
 
 const image: Codec<string> = { ...plain, show: plainImage };
 
-/** `names`: of what the specification names by ids. */
+/** Returns all editable fields. `names` resolves the object IDs in the spec. */
 export function fields(names: Names): Field[] {
   const of = (group: string, all: [string, string, AnyCodec, Partial<Field>?][]): Field[] =>
     all.map(([title, path, codec, more]) => ({ group, title, path, codec, ...more }));
@@ -110,17 +113,17 @@ function put(spec: Tree, [name = "", ...rest]: string[], value: unknown): Tree {
   return after === undefined ? others : { ...others, [name]: after };
 }
 
-/** The text of a setting, "" where there is none. */
+/** Returns a setting as text, or "" if it is unset. */
 export function written({ path, codec }: Field, spec: Spec): string {
   const value = at(spec, path);
   return value === undefined || value === null ? "" : codec.show(value);
 }
 
-/** Only replicated services have a number of tasks. */
+/** Returns whether a field applies to the service's mode. Only replicated services have a replica count. */
 export const applies = ({ path }: Field, spec: Spec): boolean =>
   !path.startsWith("Mode.") || at(spec, path.replace(/\.\w+$/, "")) !== undefined;
 
-/** `spec` with those settings whose text is another one now. */
+/** Returns a copy of `spec` with the settings whose text has changed. */
 export function edited(spec: Spec, all: readonly Field[], texts: Readonly<Record<string, string>>): Spec {
   return all.reduce<Spec>((found, field) => {
     const text = texts[field.path];
@@ -130,7 +133,7 @@ export function edited(spec: Spec, all: readonly Field[], texts: Readonly<Record
   }, spec);
 }
 
-/** What `all` do not say: paths with their values. */
+/** Returns the paths and values in `spec` that no field in `all` covers. */
 export function others(spec: Spec, all: readonly Field[]): [string, string][] {
   const known = new Set(["Name", `${TASK}.ForceUpdate`, ...all.map(({ path }) => path)]);
   const found: [string, string][] = [];

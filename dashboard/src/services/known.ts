@@ -8,7 +8,7 @@ type Named = { ID?: string; Id?: string; Name?: string; Spec?: { Name: string } 
 const names = (path: string): Promise<ReadonlyMap<string, string>> =>
   get<Named[]>(path).then(
     (all) => new Map(all.map((one) => [one.ID ?? one.Id ?? "", one.Spec?.Name ?? one.Name ?? ""])),
-    () => new Map(), // ids are shown, then
+    () => new Map(), // fall back to displaying IDs
   );
 
 export interface Known {
@@ -16,7 +16,10 @@ export interface Known {
   names: Names;
 }
 
-/** The service as the managers have it, with names for its ids; a text says why not, null is on its way. `version` asks anew. */
+/**
+ * Loads a service and the names of the objects it references. Returns an error message on failure and null while
+ * loading. Changing `version` triggers a reload.
+ */
 export function useKnown(id: string, version = 0): Known | string | null {
   const [known, setKnown] = useState<Known | string | null>(null);
   useEffect(() => {

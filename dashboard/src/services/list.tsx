@@ -9,7 +9,7 @@ import { Ago } from "../ui/time";
 import { plainImage } from "./fields";
 import { Places } from "./places";
 
-/** Services as a table, what is wrong first. */
+/** Renders a table of services, unhealthy ones first. */
 export function ServiceTable({ of, search = "" }: { of: readonly Service[]; search?: string }) {
   const state = (service: Service) => health.value.get(service.id)!;
   const rows = of

@@ -1,7 +1,7 @@
 import type { Service } from "../state";
 import { isOpen } from "../web/addresses";
 
-/** Where people reach a service: its web addresses as links, then its ports. */
+/** Lists a service's endpoints: its web addresses as links, then its ports. */
 export function Places({ of: service }: { of: Service }) {
   const urls = (service.urls ?? []).filter(isOpen);
   return (

@@ -5,9 +5,12 @@ import type { Plan } from "../deploy/steps";
 import type { Inspected } from "./requests";
 import type { Spec } from "./fields";
 
-const PAUSE = 300; // ms after the last key
+const PAUSE = 300; // ms; debounce delay after the last keystroke
 
-/** What the managers say that an update would change; a text says why it cannot be. Null while nothing is asked or known. */
+/**
+ * Requests the managers' plan for an update. Returns an error message if it is rejected, and null if there is no spec
+ * or no response yet.
+ */
 export function usePlan({ ID }: Inspected, spec: Spec | null, query = ""): Plan | string | null {
   const [plan, setPlan] = useState<Plan | string | null>(null);
   const text = spec && JSON.stringify(spec);
@@ -31,7 +34,7 @@ export function usePlan({ ID }: Inspected, spec: Spec | null, query = ""): Plan 
 
 const OLDER = "The managers are of an earlier release, which does not tell what an update changes.";
 
-/** Whether one can go on with it. */
+/** Returns whether the update can be submitted. */
 export const isGood = (plan: Plan | string | null): boolean =>
   plan === OLDER || (typeof plan === "object" && Boolean(plan?.Changed));
 

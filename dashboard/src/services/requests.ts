@@ -19,7 +19,10 @@ interface Distribution {
   Platforms?: { architecture?: string; os?: string }[];
 }
 
-/** Records the digest that the image's tag means now, so that all tasks run the same. Where its registry does not tell, the tag stays. */
+/**
+ * Pins the image to its tag's current digest, so that all tasks run the same image. Keeps the tag if the registry
+ * lookup fails.
+ */
 export async function pinned(spec: Spec): Promise<Spec> {
   const container = spec.TaskTemplate.ContainerSpec;
   if (!container || container.Image !== plainImage(container.Image)) return spec;
@@ -30,7 +33,7 @@ export async function pinned(spec: Spec): Promise<Spec> {
   });
   if (!found) return spec;
   const Platforms = (found.Platforms ?? []).map(({ architecture = "", os = "" }) => ({
-    Architecture: architecture === "arm" ? "" : architecture, // such nodes call themselves by their version
+    Architecture: architecture === "arm" ? "" : architecture, // ARM nodes report a versioned architecture name
     OS: os,
   }));
   const Placement = { ...spec.TaskTemplate.Placement, ...(Platforms.length ? { Platforms } : {}) };

@@ -9,7 +9,7 @@ import { Ago } from "../ui/time";
 import { act } from "../ui/toast";
 
 interface Run {
-  Number?: number; // none where it was skipped
+  Number?: number; // absent if the run was skipped
   State: string;
   Due?: string;
   StartedAt?: string;
@@ -27,7 +27,7 @@ const run = (service: Service): Promise<boolean> =>
 
 const began = ({ StartedAt, Due }: Run): number => Date.parse(StartedAt ?? Due ?? "") / 1000 || 0;
 
-/** A job's last runs, the newest first. */
+/** Lists a job's recent runs, newest first. */
 export function Runs({ service }: { service: Service }) {
   const [found, , again] = useLoaded<{ JobStatus?: { Runs?: Run[] } }>(`/services/${service.id}`);
   useEffect(() => void again(), [service]);

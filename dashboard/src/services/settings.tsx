@@ -2,7 +2,7 @@ import type { Service } from "../state";
 import { fields, others, written } from "./fields";
 import { useKnown } from "./known";
 
-/** Everything that a service's specification says, in groups. */
+/** Shows all settings in a service spec, in groups. */
 export function Settings({ service }: { service: Service }) {
   const known = useKnown(service.id, service.updated);
   if (typeof known === "string") return <p class="failed">{known}</p>;

@@ -1,12 +1,12 @@
-/** How the canary of an update does beside the tasks that have the version before. Pure. */
+/** Pure functions that compare an update's canary tasks with the tasks of the previous version. */
 import type { Service, Task } from "../state";
 import { slots } from "./spans";
 
 export interface Side {
   name: string;
   running: Task[];
-  failed: number; // since the update began
-  restarted: number; // tasks that took the place of one of the same version
+  failed: number; // since the update started
+  restarted: number; // tasks that replaced a task of the same version
 }
 
 export function sides(service: Service, tasks: readonly Task[]): Side[] {

@@ -1,4 +1,4 @@
-/** Tasks of a service over time: each slot a row, each task a bar. Pure. */
+/** Pure functions that lay out a service's task timeline, with one row per slot and one bar per task. */
 import { taskHealth } from "../health";
 import type { Node, Task } from "../state";
 import type { Tone } from "../ui/mark";
@@ -6,14 +6,14 @@ import type { Tone } from "../ui/mark";
 export interface Bar {
   task: Task;
   tone: Tone;
-  left: number; // shares of the time that is shown
+  left: number; // `left` and `width` are relative to the displayed time range
   width: number;
 }
 
 export interface Slot {
   key: string;
   newest: Task;
-  tasks: Task[]; // the oldest first
+  tasks: Task[]; // oldest first
 }
 
 export const RANGES: [string, number][] = [
@@ -40,13 +40,13 @@ export function slots(tasks: readonly Task[]): Slot[] {
   return rows.sort((a, b) => a.newest.slot - b.newest.slot || a.key.localeCompare(b.key));
 }
 
-const TOLD = new Set(["shutdown", "orphaned", "remove"]); // to end
+const TOLD = new Set(["shutdown", "orphaned", "remove"]); // states of tasks that were stopped
 
-/** The newest task of each slot, unless it was told to end. */
+/** Returns the newest task of each slot, unless it was stopped. */
 export const present = (tasks: readonly Task[]): Task[] =>
   slots(tasks).flatMap(({ newest }) => (TOLD.has(newest.state) ? [] : [newest]));
 
-/** The shortest time that shows how the newest task came to be. */
+/** Returns the shortest time range, in seconds, that includes the creation of the newest task. */
 export function fitting(tasks: readonly Task[], now: number): number {
   const newest = Math.max(...tasks.map((task) => task.created));
   return (RANGES.find(([, seconds]) => seconds > (now - newest) * 1.5) ?? RANGES.at(-1)!)[1];

@@ -30,7 +30,7 @@ function Strip({ slot, range }: { slot: Slot; range: number }) {
   );
 }
 
-/** Each slot with the tasks that it has had. */
+/** Shows the task history of each slot. */
 export function Timeline({ tasks }: { tasks: readonly Task[] }) {
   const [chosen, choose] = useState<number | null>(null);
   const range = chosen ?? fitting(tasks, now.value);

@@ -25,7 +25,7 @@ function attempt(spec: Spec, all: readonly Field[], texts: Texts): Spec | string
 
 const imageOf = (spec: Spec): string => plainImage(spec.TaskTemplate.ContainerSpec?.Image ?? "");
 
-/** Every setting that one usually changes, and what the managers would do then. */
+/** Renders a form for the commonly changed settings, with a preview of the resulting update. */
 export function UpdateForm({ known: { found, names }, service, onClose }: Props) {
   const all = useMemo(() => fields(names).filter((field) => applies(field, found.Spec)), [names, found]);
   const [texts, setTexts] = useState<Texts>({});

@@ -14,7 +14,7 @@ import { count } from "../ui/units";
 import { Detail } from "./detail";
 import "./stacks.css";
 
-/** A stack is as well as its worst service. */
+/** Lists stacks. A stack has the status of its least healthy service. */
 function List() {
   const members = groups(services.value.values(), (service) => service.stack);
   const rows = [...stacks.value.values()]

@@ -13,7 +13,7 @@ interface Props {
   onClose: () => void;
 }
 
-/** Shows what going back to an earlier revision changes, and does it. */
+/** Previews and performs a rollback to an earlier revision. */
 export function RollBack({ path, name, to, onClose }: Props) {
   const [plan, setPlan] = useState<Plan | null>(null);
   const [failed, setFailed] = useState("");

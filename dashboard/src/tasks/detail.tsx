@@ -12,7 +12,7 @@ import { Ago } from "../ui/time";
 import { TaskCharts } from "../usage/charts";
 import { TaskTable } from "./list";
 
-/** Other tasks of the same slot, the newest first. */
+/** Returns the other tasks of the same slot, newest first. */
 function siblings(task: Task): Task[] {
   const place = (one: Task): string | number => one.slot || one.node;
   return (tasksOfService.value.get(task.service) ?? [])

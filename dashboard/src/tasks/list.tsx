@@ -26,7 +26,7 @@ function row(task: Task): Row {
   };
 }
 
-/** Tasks as a table, what is wrong first. */
+/** Renders a table of tasks, unhealthy ones first. */
 export function TaskTable({ of, search = "" }: { of: readonly Task[]; search?: string }) {
   const rows = of
     .map(row)

@@ -17,7 +17,7 @@ const BEST = "command -v bash >/dev/null 2>&1 && exec bash; exec sh";
 const SHELLS = ["bash", "sh", "ash", "zsh"];
 const OTHER = "other";
 
-/** They stay while one looks at other pages. */
+/** Sessions are module state so that they survive navigation to other pages. */
 const sessions = signal<Session[]>([]);
 const shown = signal<Session | null>(null);
 
@@ -39,7 +39,7 @@ function close(session: Session): void {
   if (shown.value === session) shown.value = sessions.value.at(-1) ?? null;
 }
 
-/** Shells in containers. `?task=ID`, or `?container=ID&name=NAME`, opens one at once. */
+/** Runs shells in containers. `?task=ID` or `?container=ID&name=NAME` opens one immediately. */
 export default function TerminalPage({ query }: PageProps) {
   const asked = tasks.value.get(query.get("task") ?? "");
   const [service, setService] = useState(query.get("service") ?? "");
@@ -50,7 +50,7 @@ export default function TerminalPage({ query }: PageProps) {
     if (!asked) return;
     setService(asked.service);
     setTask(asked.id);
-    replace(link("terminal")); // loading the page again is not to start another one
+    replace(link("terminal")); // a reload must not start another shell
     open(asked, ["sh", "-c", BEST]);
   }, [asked?.id]);
   const container = query.get("container");

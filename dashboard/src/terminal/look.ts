@@ -1,4 +1,4 @@
-/** The page's colours and letters for terminals: always the dark ones, which programs expect. */
+/** Terminal colors and fonts. Terminals always use the dark theme, which programs expect. */
 import type { ITheme } from "@xterm/xterm";
 
 const TOKENS: Record<string, string> = {

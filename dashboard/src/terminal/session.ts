@@ -1,4 +1,4 @@
-/** One shell in a task's container. It goes on while other pages are shown. */
+/** A shell session in a task's container. It keeps running while other pages are displayed. */
 import { signal } from "@preact/signals";
 import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
@@ -13,7 +13,7 @@ interface Exec {
   ExitCode: number | null;
 }
 
-const SETTLED = 150; // ms: while a window is drawn larger, only its last size counts
+const SETTLED = 150; // ms; debounces window resizing
 
 export class Session {
   readonly state = signal<State>("starting");
@@ -29,7 +29,7 @@ export class Session {
   private exec = "";
   private sizing: ReturnType<typeof setTimeout> | undefined;
 
-  /** `leave`: gives the keyboard's focus to something else. */
+  /** `leave` moves keyboard focus out of the terminal. */
   constructor(
     readonly title: string,
     private readonly container: string,
@@ -48,7 +48,7 @@ export class Session {
     });
   }
 
-  /** Draws the terminal in `host`, as large as that is. The first time, it starts the program. */
+  /** Attaches the terminal to `host` and fits it to that size. The first call starts the process. */
   show(host: HTMLElement): void {
     host.append(this.element);
     if (!this.terminal.element) this.terminal.open(this.element);
@@ -98,7 +98,7 @@ export class Session {
       return;
     }
     socket.onopen = () => {
-      if (this.state.peek() !== "starting") return socket.close(); // the user did not wait for it
+      if (this.state.peek() !== "starting") return socket.close(); // closed by the user while connecting
       this.state.value = "open";
       void this.resize();
     };
@@ -110,8 +110,10 @@ export class Session {
     if (this.socket?.readyState === WebSocket.OPEN) this.socket.send(data);
   }
 
-  /** Where the cursor is, for programs that ask. BusyBox's shell takes 1;5 for the beginning of a key, and loses what is pasted behind it:
-   * 01;5 says the same. */
+  /**
+   * Responds to a cursor position query. BusyBox's shell mistakes 1;5 for the start of a key sequence and drops text
+   * pasted after it, so the row gets a leading zero (01;5), which is equivalent.
+   */
   private report(what: unknown): boolean {
     if (what !== 6) return false;
     const { cursorX, cursorY } = this.terminal.buffer.active;
@@ -123,17 +125,17 @@ export class Session {
     try {
       this.terminal.write(typeof data === "string" ? data : new Uint8Array(data));
     } catch {
-      // A program that writes faster than anybody reads: the terminal has left out some of it.
+      // The process writes faster than the terminal can render, so some output was dropped.
     }
   }
 
   private async resize(): Promise<void> {
     if (this.state.peek() !== "open") return;
     const { rows, cols } = this.terminal;
-    await send("POST", `/exec/${this.exec}/resize?h=${rows}&w=${cols}`).catch(() => undefined); // it may just have ended
+    await send("POST", `/exec/${this.exec}/resize?h=${rows}&w=${cols}`).catch(() => undefined); // the process may have just exited
   }
 
-  /** The socket says nothing of why it ended: the exec does. */
+  /** Inspects the exec to find out why the socket closed, which the socket does not report. */
   private async closed(): Promise<void> {
     const found = await get<Exec>(`/exec/${this.exec}/json`).catch(() => null);
     if (!found || found.Running) this.end("The connection is lost. What ran in the terminal may run on.", true);
@@ -146,7 +148,10 @@ export class Session {
     this.terminal.options.cursorBlink = false;
   }
 
-  /** False for keys that are the browser's: copying what is selected, pasting, and a way out for those without a mouse. */
+  /**
+   * Returns false for keys that the terminal must not handle: copy, paste, and the shortcut that lets keyboard users
+   * move focus away.
+   */
   private key(event: KeyboardEvent): boolean {
     const pressed = event.type === "keydown";
     const control = event.ctrlKey && !event.altKey;

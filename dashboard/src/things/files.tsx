@@ -1,4 +1,6 @@
-/** Secrets and configs: files that the managers keep for services. Of secrets nobody sees the content again. */
+/**
+ * Pages for secrets and configs, the files that managers store for services. Secret contents are never displayed again.
+ */
 import { useState } from "preact/hooks";
 import { send } from "../api";
 import { labels } from "../services/codecs";

@@ -1,4 +1,4 @@
-/** A list of what services use, with who uses it: networks, secrets, configs. */
+/** A shared list page for networks, secrets and configs that shows which services use each one. */
 import type { ComponentChildren } from "preact";
 import { useMemo, useState } from "preact/hooks";
 import { send } from "../api";
@@ -17,23 +17,23 @@ import "./things.css";
 import { type Container, type Kind, type Specified, usersOf } from "./users";
 
 export interface Thing {
-  id: string; // what the API and its users call it
+  id: string; // the identifier used by the API and in references
   name: string;
-  /** Whether it can be removed at all, and by this user. */
+  /** True if the object cannot be removed, either at all or by this user. */
   fixed?: boolean;
 }
 
 interface Props<T extends Thing> {
   kind: Kind;
-  /** What one of them is called: "secret". */
+  /** The singular name of the kind, such as "secret". */
   one: string;
   things: readonly T[] | null;
   trouble: string;
   again: () => Promise<void>;
   columns: Column<T>[];
-  /** What is lost when one is removed. */
+  /** Describes what is lost when an object is removed. */
   loss: string;
-  /** The dialog that makes one. */
+  /** Renders the creation dialog. */
   create?: (close: () => void) => ComponentChildren;
 }
 

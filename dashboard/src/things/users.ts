@@ -1,4 +1,4 @@
-/** Who uses the volumes, networks, secrets and configs of the cluster, by the specifications of its services and by containers. Pure. */
+/** Pure functions that find the services and containers that use each volume, network, secret and config. */
 import { link } from "../address";
 import type { User } from "../ui/users";
 
@@ -27,10 +27,10 @@ export interface Container {
 
 export type Kind = "volumes" | "networks" | "secrets" | "configs";
 
-export const STACK = "com.docker.stack.namespace"; // the label that says whose something is
+export const STACK = "com.docker.stack.namespace"; // label that names the owning stack
 const TASK = "com.docker.swarm.task.id";
 
-/** Containers of no task: those of tasks are their services'. */
+/** Returns whether a container is standalone. Task containers are attributed to their services. */
 export const isOwn = ({ Labels }: { Labels?: Record<string, string> }): boolean => !(TASK in (Labels ?? {}));
 
 export const nameOf = ({ Names, Id }: { Names: string[]; Id: string }): string =>
@@ -50,7 +50,7 @@ function ofContainer({ Mounts, NetworkSettings }: Container, kind: Kind): (strin
   return kind === "networks" ? Object.values(NetworkSettings?.Networks ?? {}).map(({ NetworkID }) => NetworkID) : [];
 }
 
-/** Users by what they use: a volume's name, else an id. */
+/** Returns the services and containers that use each object, keyed by name for volumes and by ID otherwise. */
 export function usersOf(
   kind: Kind,
   services: readonly Specified[],

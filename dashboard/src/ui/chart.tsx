@@ -3,22 +3,22 @@ import { duration, now } from "./time";
 
 export interface Point {
   at: number; // Unix seconds
-  value: number | null; // null: not known
+  value: number | null; // null if unknown
 }
 
 interface Props {
   title: string;
   points: readonly Point[];
   show: (value: number) => string;
-  /** The top of the scale, where there is a limit. */
+  /** The top of the scale, if the metric has a limit. */
   limit?: number;
-  /** The lowest top of a scale without one: next to nothing is not to look like much. */
+  /** The minimum top of the scale when there is no limit, so that tiny values do not look large. */
   least: number;
 }
 
 const [WIDE, HIGH] = [300, 60];
 
-/** Lines and the areas below them, with gaps where nothing is known. */
+/** Returns SVG paths for the line and the area below it, with gaps for missing values. */
 function shape(points: readonly Point[], top: number): { line: string; area: string } {
   const x = (index: number): number => Math.round((index / Math.max(points.length - 1, 1)) * WIDE * 10) / 10;
   const y = (value: number): number => Math.round((HIGH - (value / top) * (HIGH - 2)) * 10) / 10;
@@ -33,7 +33,7 @@ function shape(points: readonly Point[], top: number): { line: string; area: str
   return { line, area };
 }
 
-/** A small chart of the last minutes with its newest value, or the value under the pointer. */
+/** Renders a small chart of recent values, labeled with the latest value or the one under the pointer. */
 export function Chart({ title, points, show, limit, least }: Props) {
   const [pointed, setPointed] = useState<number | null>(null);
   const top = Math.max(limit || least, ...points.map(({ value }) => value ?? 0));

@@ -2,15 +2,15 @@ import { place } from "../router";
 import { refine } from "./filter";
 
 interface Props {
-  /** What is chosen, for screen readers. */
+  /** The accessible name of the group. */
   label: string;
-  /** The part of the address's query that holds the choice. */
+  /** The query parameter that stores the selection. */
   name: string;
-  /** Values with their titles; "" is what holds without a choice. */
+  /** Pairs of value and title. "" is the default value. */
   of: readonly (readonly [string, string])[];
 }
 
-/** One of a few, as buttons side by side. */
+/** Renders a single-choice group of buttons. */
 export function Choice({ label, name, of }: Props) {
   const chosen = place.value.query.get(name) ?? "";
   return (

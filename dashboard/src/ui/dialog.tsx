@@ -9,7 +9,7 @@ interface Props {
   wide?: boolean;
 }
 
-/** A dialog over the page, open for as long as it is drawn. The browser keeps the focus in it; Escape closes it. */
+/** Renders a modal dialog that is open while mounted. The browser traps focus in it, and Escape closes it. */
 export function Dialog({ title, onClose, children, wide = false }: Props) {
   const element = useRef<HTMLDialogElement>(null);
   const heading = useId();
@@ -44,13 +44,13 @@ export function Dialog({ title, onClose, children, wide = false }: Props) {
 interface Question {
   title: string;
   text: ComponentChildren;
-  action: string; // the button's words: what will happen
+  action: string; // label of the confirm button, naming the action
   danger?: boolean;
 }
 
 const question = signal<(Question & { answer: (yes: boolean) => void }) | null>(null);
 
-/** Asks before something that cannot be taken back: `if (await ask({...})) …`. */
+/** Asks the user to confirm an irreversible action: `if (await ask({...})) …`. */
 export function ask(asked: Question): Promise<boolean> {
   return new Promise((resolve) => {
     question.value = {
@@ -63,7 +63,7 @@ export function ask(asked: Question): Promise<boolean> {
   });
 }
 
-/** Draws what `ask` asks; the frame has it once. */
+/** Renders the confirmation dialog for `ask`. The frame mounts it once. */
 export function Questions() {
   const asked = question.value;
   if (!asked) return null;

@@ -1,6 +1,6 @@
 import type { ComponentChildren } from "preact";
 
-/** Says why there is nothing here, and what one could do. */
+/** Renders an empty state with an explanation and a suggested next step. */
 export function Empty({ title, children }: { title: string; children?: ComponentChildren }) {
   return (
     <div class="empty">

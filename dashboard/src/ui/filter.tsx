@@ -1,16 +1,16 @@
 import { link, place, replace } from "../router";
 
-/** What the user searches on this page, in small letters. It is a part of the address. */
+/** Returns the page's search text from the URL, in lowercase. */
 export const sought = (): string => (place.value.query.get("q") ?? "").trim().toLowerCase();
 
-/** Whether all words of a search are in one of `texts`. */
+/** Returns whether every word of `search` occurs in at least one of `texts`. */
 export function matches(search: string, ...texts: string[]): boolean {
   if (!search) return true;
   const all = texts.join("\n").toLowerCase();
   return search.split(/\s+/).every((word) => all.includes(word));
 }
 
-/** Sets a part of the address's query, or takes it away. */
+/** Sets a query parameter in the URL, or removes it if `value` is empty. */
 export function refine(name: string, value: string): void {
   const { page, rest, query } = place.peek();
   const kept = Object.fromEntries([...query].filter(([key]) => key !== name));
@@ -18,7 +18,7 @@ export function refine(name: string, value: string): void {
   replace(Object.keys(wanted).length ? link(page, ...rest, wanted) : link(page, ...rest));
 }
 
-/** A search field for a page's list. */
+/** Renders the search field for a page's list. */
 export function Filter({ label }: { label: string }) {
   return (
     <input

@@ -2,18 +2,18 @@ import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 
 interface Props {
-  /** The button's words: what will happen. */
+  /** The label of the submit button, naming the action. */
   action: string;
   danger?: boolean;
-  /** Whether there is anything to send. */
+  /** Whether the form can be submitted. */
   ready?: boolean;
-  /** Does it. What it throws is shown, and the form stays. */
+  /** Performs the action. If it throws, the form stays open and shows the error. */
   submit: () => Promise<void>;
   onCancel?: () => void;
   children: ComponentChildren;
 }
 
-/** A form that says what went wrong where the user is, and cannot be sent twice. */
+/** Renders a form that shows errors inline and prevents double submission. */
 export function Form({ action, danger = false, ready = true, submit, onCancel, children }: Props) {
   const [busy, setBusy] = useState(false);
   const [failed, setFailed] = useState("");

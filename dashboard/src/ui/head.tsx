@@ -3,15 +3,15 @@ import { useEffect } from "preact/hooks";
 
 interface Props {
   title: string;
-  /** The pages above this one. */
+  /** Breadcrumbs to the parent pages. */
   above?: { title: string; href: string }[];
-  /** Beside the title: a state, a figure. */
+  /** A status or metric displayed next to the title. */
   note?: ComponentChildren;
-  /** Buttons, at the right. */
+  /** Action buttons, aligned right. */
   children?: ComponentChildren;
 }
 
-/** A page's first line: its title, also in the browser's tab, and what one can do there. */
+/** Renders the page header with its title and actions, and sets the document title. */
 export function Head({ title, above = [], note, children }: Props) {
   useEffect(() => {
     document.title = `${title} · Shoal`;

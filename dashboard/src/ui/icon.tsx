@@ -1,4 +1,4 @@
-/** Line icons, drawn on a grid of 20 by 20. */
+/** Line icons on a 20 by 20 grid. */
 const SHAPES = {
   overview: "M3 3h6v8H3zM11 3h6v4h-6zM11 9h6v8h-6zM3 13h6v4H3z",
   nodes: "M3 4h14v5H3zM3 11h14v5H3zM6 6.5h.01M6 13.5h.01",

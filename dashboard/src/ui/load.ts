@@ -2,7 +2,9 @@ import { useCallback, useEffect, useRef, useState } from "preact/hooks";
 import { get, lines } from "../api";
 import { can } from "../session";
 
-/** What a path answers, and how to ask it again: after an action, not now and then. */
+/**
+ * Fetches `path` and returns the data, an error message and a reload function to call after an action. Does not poll.
+ */
 export function useLoaded<T>(path: string): [found: T | null, trouble: string, again: () => Promise<void>] {
   const [found, setFound] = useState<T | null>(null);
   const [trouble, setTrouble] = useState("");
@@ -18,11 +20,11 @@ export function useLoaded<T>(path: string): [found: T | null, trouble: string, a
   return [found, trouble, again];
 }
 
-const TOGETHER = 300; // ms: events that arrive in this time are looked at once
-const AGAIN = 3000; // ms
-const BLIND = 30_000; // ms between looks of those who see no events
+const TOGETHER = 300; // ms; events within this window trigger one callback
+const AGAIN = 3000; // ms; reconnect delay
+const BLIND = 30_000; // ms; poll interval for users who cannot read events
 
-/** Calls `look` when something happens to objects of these kinds, and now and then for users who may not see events. */
+/** Calls `look` on events for objects of the given kinds, or periodically if the user is not allowed to read events. */
 export function useEvents(kinds: readonly string[], look: () => unknown): void {
   const latest = useRef(look);
   latest.current = look;
@@ -42,7 +44,7 @@ export function useEvents(kinds: readonly string[], look: () => unknown): void {
           for await (const { Action } of lines<{ Action: string }>(path, stop.signal))
             if (!Action.startsWith("exec_")) happened();
         } catch {
-          // The notice about the lost connection says enough.
+          // The connection notice already reports this failure.
         }
         await new Promise((resolve) => setTimeout(resolve, AGAIN));
         if (!stop.signal.aborted) happened();

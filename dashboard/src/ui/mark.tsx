@@ -1,9 +1,9 @@
 import type { ComponentChildren } from "preact";
 
-/** `good` works, `busy` is on its way, `warn` wants a look, `bad` is broken, `off` is not meant to run. */
+/** `good`: healthy. `busy`: in progress. `warn`: needs attention. `bad`: failed. `off`: intentionally not running. */
 export type Tone = "good" | "busy" | "warn" | "bad" | "off";
 
-/** Each tone has a shape of its own, for those who do not see the colours. */
+/** Each tone has a distinct shape, for users who cannot distinguish the colors. */
 const SHAPES: Record<Tone, string> = {
   good: "M6 1.5a4.5 4.5 0 1 0 0 9 4.5 4.5 0 0 0 0-9z",
   busy: "M6 1.5a4.5 4.5 0 1 0 0 9 4.5 4.5 0 0 0 0-9zm0 1.5a3 3 0 0 1 0 6z",
@@ -12,7 +12,7 @@ const SHAPES: Record<Tone, string> = {
   off: "M6 1.5a4.5 4.5 0 1 0 0 9 4.5 4.5 0 0 0 0-9zm0 1.5a3 3 0 1 1 0 6 3 3 0 0 1 0-6z",
 };
 
-/** A state: its mark with its word. */
+/** Renders a status icon with its label. */
 export function Mark({ tone, children }: { tone: Tone; children?: ComponentChildren }) {
   return (
     <span class={`mark ${tone}`}>
@@ -24,7 +24,7 @@ export function Mark({ tone, children }: { tone: Tone; children?: ComponentChild
   );
 }
 
-/** A state with its reason, in two lines at most; the whole reason shows on hovering. */
+/** Renders a status and its reason, clamped to two lines. The tooltip shows the full reason. */
 export function Reasoned({ tone, word, why }: { tone: Tone; word: string; why: string }) {
   return (
     <span class="reasoned" title={why}>

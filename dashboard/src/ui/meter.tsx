@@ -1,4 +1,4 @@
-/** A share of something that is limited, as a thin bar. `value` null: not known yet. */
+/** Renders usage of a limited resource as a thin bar. `value` is null while unknown. */
 export function Meter({ label, value, of, text }: { label: string; value: number | null; of: number; text: string }) {
   const share = value === null || !of ? 0 : Math.min(value / of, 1);
   return (

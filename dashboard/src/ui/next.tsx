@@ -1,4 +1,4 @@
-/** What to do about a fault. What stands between backquotes is a command. */
+/** Renders the suggested fix for a problem. Text in backticks is formatted as a command. */
 export function Next({ step }: { step: string }) {
   return (
     <p class="next">

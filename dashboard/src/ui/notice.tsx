@@ -2,7 +2,7 @@ import type { ComponentChildren } from "preact";
 import { Mark, type Tone } from "./mark";
 import { Next } from "./next";
 
-/** What is wrong with the thing that a page is about, why, and what to do. */
+/** Renders a problem with the page's object, its cause and the suggested fix. */
 export function Notice({ tone, next, children }: { tone: Tone; next?: string; children: ComponentChildren }) {
   return (
     <div class={`notice ${tone}`}>

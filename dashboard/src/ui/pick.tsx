@@ -3,24 +3,24 @@ import { nodes, services, tasksOfService } from "../live";
 import type { Service, Task } from "../state";
 
 const order = new Intl.Collator(undefined, { numeric: true });
-const MOST = 300; // tasks in the list: a service's page has all of them
+const MOST = 300; // maximum tasks listed; the service page shows all
 
-/** What the choice of a whole stack begins with. */
+/** Prefix of option values that select a whole stack. */
 export const STACK = "stack:";
 
 interface Props {
   service: string;
   task: string;
-  /** What the list of tasks begins with, as "All tasks"; its choice gives "". */
+  /** The label of the first task option, such as "All tasks". Its value is "". */
   all: string;
-  /** Whether a stack can be chosen as one. */
+  /** Whether a whole stack can be selected. */
   whole?: boolean;
-  /** Only tasks that run. */
+  /** Whether to list only running tasks. */
   running?: boolean;
   onPick: (service: string, task: string) => void;
 }
 
-/** Chooses a service, and one of its tasks. */
+/** Renders selectors for a service and one of its tasks. */
 export function Pick({ service, task, all, whole = false, running = false, onPick }: Props) {
   const stacks = useMemo(() => groupsOf(services.value.values()), [services.value]);
   const tasks = useMemo(() => listed(service, task, running), [tasksOfService.value, service, task, running]);
@@ -65,7 +65,7 @@ function groupsOf(all: Iterable<Service>): [string, Service[]][] {
   return [...found].sort(([a], [b]) => order.compare(a, b));
 }
 
-/** Those that run first, then by slot, the newest first. The chosen one is always among them. */
+/** Returns running tasks first, then sorts by slot and newest first. The selected task is always included. */
 function listed(service: string, chosen: string, running: boolean): Task[] {
   const all = (tasksOfService.value.get(service) ?? []).filter(
     (task) => task.container && (!running || task.state === "running"),

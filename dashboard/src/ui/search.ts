@@ -1,6 +1,6 @@
 import { useEffect } from "preact/hooks";
 
-/** The key `/` leads to the page's search, wherever nobody types. */
+/** Makes the `/` key focus the page's search field, unless the user is typing. */
 export function useSearchKey(): void {
   useEffect(() => {
     const jump = (event: KeyboardEvent): void => {

@@ -8,7 +8,10 @@ import type { Node, Task } from "../state";
 import type { Tone } from "./mark";
 import { taskName } from "./names";
 
-/* Each task is a fish of 12 by 10. What is not well has a shape of its own. All tasks of a tone are one path: 10,000 are drawn at once. */
+/*
+ * Each task is a 12 by 10 fish; tones other than `good` have distinct shapes. All tasks of a tone share one SVG path,
+ * so 10,000 render quickly.
+ */
 const [WIDE, HIGH] = [12, 10];
 const SHAPES: Record<Tone, string> = {
   good: "m11 5q-3.5-5-7-.9l-2.7-2.1v6l2.7-2.1q3.5 4.1 7-.9z",
@@ -25,7 +28,7 @@ interface Pointed {
   y: number;
 }
 
-/** The task under the pointer: all of its service light up. */
+/** The hovered task. All tasks of its service are highlighted. */
 const pointed = signal<Pointed | null>(null);
 
 const at = (index: number, columns: number): string =>
@@ -46,7 +49,7 @@ interface Props {
   node?: Node | undefined;
 }
 
-/** Tasks as a shoal: small marks in rows, in the order in which they are given. */
+/** Renders tasks as rows of small marks, in the given order. */
 export const Shoal = memo(function Shoal({ tasks, columns, node }: Props) {
   const [paths, label] = useMemo(() => {
     const drawn: Partial<Record<Tone, string>> = {};
@@ -88,7 +91,7 @@ export const Shoal = memo(function Shoal({ tasks, columns, node }: Props) {
   );
 });
 
-/** Says which task is under the pointer. Once on a page with shoals. */
+/** Renders the tooltip for the hovered task. Mount it once on each page that uses `Shoal`. */
 export function ShoalTip() {
   const now = pointed.value;
   if (!now) return null;

@@ -7,26 +7,26 @@ import { byName } from "./order";
 export interface Column<T> {
   title: string;
   cell: (row: T) => ComponentChildren;
-  /** What to sort by. Without it, the column cannot be sorted. */
+  /** Returns the sort key. A column without one is not sortable. */
   by?: (row: T) => string | number;
-  /** The column's width in CSS; the others share what is left. */
+  /** The CSS width. Columns without one share the remaining space. */
   width?: string;
-  /** Figures stand at the right. */
+  /** Whether the column is numeric and therefore right-aligned. */
   figure?: boolean;
-  /** The narrowest window that has room for it: half a laptop's, or a whole one's. Without it, the column is always there. */
+  /** The narrowest viewport that shows the column: half or all of a laptop screen. By default it is always shown. */
   show?: "half" | "wide";
 }
 
 interface Props<T> {
-  /** What the table holds, for screen readers. */
+  /** The accessible name of the table. */
   label: string;
   rows: readonly T[];
   id: (row: T) => string;
   columns: Column<T>[];
 }
 
-const ROW = 40; // px, as --row in the styles
-const STEP = 10; // rows that come and go together, and are drawn beyond both edges, so that the focus can move there
+const ROW = 40; // px; must match --row in styles/tokens.css
+const STEP = 10; // rows mounted per batch, and rendered beyond both edges so that focus can move there
 
 function sorted<T>(rows: readonly T[], by: ((row: T) => string | number) | undefined, down: boolean): readonly T[] {
   if (!by) return rows;
@@ -37,7 +37,9 @@ function sorted<T>(rows: readonly T[], by: ((row: T) => string | number) | undef
   return keyed.map(([, row]) => row);
 }
 
-/** A table that draws only the rows in sight, so that 10,000 are as quick as 10. All rows are equally high. */
+/**
+ * Renders a virtualized table: only visible rows are mounted, so 10,000 are as fast as 10. Rows have a fixed height.
+ */
 export function Table<T>({ label, rows, id, columns }: Props<T>) {
   const body = useRef<HTMLTableSectionElement>(null);
   const [sort, setSort] = useState<{ column: number; down: boolean } | null>(null);
@@ -50,7 +52,7 @@ export function Table<T>({ label, rows, id, columns }: Props<T>) {
     const last = Math.max(0, Math.ceil((innerHeight - top) / ROW / STEP + 1) * STEP);
     setRange((old) => (old[0] === first && old[1] === last ? old : [first, last]));
   }, []);
-  useEffect(look); // what is above the table may have grown
+  useEffect(look); // content above the table may have grown
   useEffect(() => {
     addEventListener("scroll", look, { capture: true, passive: true });
     addEventListener("resize", look);

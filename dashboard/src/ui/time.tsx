@@ -1,6 +1,6 @@
 import { signal } from "@preact/signals";
 
-/** The time in Unix seconds, moved on while the page is seen. */
+/** The current time in Unix seconds, updated while the page is visible. */
 export const now = signal(Date.now() / 1000);
 setInterval(() => {
   if (!document.hidden) now.value = Date.now() / 1000;
@@ -12,7 +12,7 @@ const STEPS: [number, string][] = [
   [60, "m"],
 ];
 
-/** `5 m`, `3 h`, `12 d`. */
+/** Formats a duration as `5 m`, `3 h` or `12 d`. */
 export function duration(seconds: number): string {
   for (const [size, unit] of STEPS) if (seconds >= size) return `${Math.floor(seconds / size)} ${unit}`;
   return seconds < 10 ? "now" : `${Math.floor(seconds)} s`;
@@ -20,13 +20,13 @@ export function duration(seconds: number): string {
 
 const exact = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
 
-/** A Unix time as it is, for one that is to come. */
+/** Renders a Unix timestamp as an absolute time. Used for future times. */
 export function At({ time }: { time: number }) {
   const date = new Date(time * 1000);
   return <time dateTime={date.toISOString()}>{exact.format(date)}</time>;
 }
 
-/** How long ago a Unix time is; the exact time shows on hovering. */
+/** Renders a Unix timestamp as a relative time, with the exact time in a tooltip. */
 export function Ago({ at }: { at: number }) {
   const date = new Date(at * 1000);
   return (

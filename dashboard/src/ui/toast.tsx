@@ -15,14 +15,17 @@ const remove = (id: number): void => {
   toasts.value = toasts.value.filter((toast) => toast.id !== id);
 };
 
-/** A short message at the page's edge. One that tells of a failure stays until it is closed. */
+/** Shows a toast. Error toasts stay until they are dismissed. */
 export function toast(text: string, failed = false): void {
   const id = ++last;
   toasts.value = [...toasts.value.slice(-3), { id, text, failed }];
   if (!failed) setTimeout(() => remove(id), 5000);
 }
 
-/** Does `action`, and says how it went: `done` may make a sentence of its answer. True if it worked. */
+/**
+ * Runs `action`, shows the outcome in a toast and returns whether it succeeded. `done` is the success message, or a
+ * function that builds it from the result.
+ */
 export async function act<T>(action: () => Promise<T>, done: string | ((answer: T) => string)): Promise<boolean> {
   try {
     const answer = await action();

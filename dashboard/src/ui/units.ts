@@ -1,6 +1,6 @@
 const SIZES = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
-/** Bytes as people read them: `23.5 GiB`. */
+/** Formats a byte count as `23.5 GiB`. */
 export function size(bytes: number): string {
   let unit = 0;
   while (bytes >= 1000 && unit < SIZES.length - 1) {
@@ -10,7 +10,7 @@ export function size(bytes: number): string {
   return `${unit && bytes < 100 ? Math.round(bytes * 10) / 10 : Math.round(bytes)} ${SIZES[unit]}`;
 }
 
-/** `1 task`, `2 tasks`, `1,200 tasks`. */
+/** Formats a count with its noun: `1 task`, `2 tasks`, `1,200 tasks`. */
 export function count(number: number, one: string, many = `${one}s`): string {
   return `${number.toLocaleString("en")} ${number === 1 ? one : many}`;
 }

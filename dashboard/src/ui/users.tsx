@@ -1,6 +1,6 @@
 import { link } from "../router";
 
-/** A service or a container that uses something. */
+/** A service or container that uses a resource. */
 export interface User {
   name: string;
   href: string;
@@ -8,7 +8,7 @@ export interface User {
 
 export const userOf = ({ id, name }: { id: string; name: string }): User => ({ name, href: link("services", id) });
 
-/** Who uses something: the one by name, or how many. */
+/** Shows what uses a resource: the name if there is one user, otherwise the count. */
 export function Users({ of }: { of: readonly User[] }) {
   const [first] = of;
   if (!first) return <span class="hint">nobody</span>;

@@ -6,10 +6,10 @@ import { CPU, DISK, FAILED, MEMORY, NETWORK, REFUSED, REQUESTS, WAIT } from "./h
 export const cores = (value: number): string => `${value < 10 ? value.toFixed(2) : value.toFixed(1)} cores`;
 const speed = (value: number): string => `${size(value)}/s`;
 
-/** The lowest tops of scales: a tenth of a core, and bytes. */
+/** The minimum top of each scale, in cores for CPU and in bytes otherwise. */
 export const LEAST = { [CPU]: 0.1, [MEMORY]: 32 << 20, [NETWORK]: 64 << 10, [DISK]: 1 << 20 };
 
-/** What some tasks use together. */
+/** Charts the combined usage of the given tasks. */
 export function TaskCharts({ tasks }: { tasks: readonly string[] }) {
   const usage = useUsage();
   return (
@@ -22,7 +22,7 @@ export function TaskCharts({ tasks }: { tasks: readonly string[] }) {
   );
 }
 
-/** What some nodes use together, of what they have. */
+/** Charts the combined usage of the given nodes against their capacity. */
 export function NodeCharts({ nodes, cpus, memory }: { nodes: readonly string[]; cpus: number; memory: number }) {
   const usage = useUsage();
   return (
@@ -39,7 +39,7 @@ export function NodeCharts({ nodes, cpus, memory }: { nodes: readonly string[]; 
   );
 }
 
-/** How often something happens, of a mean in seconds: `12/s`, `3/min`. */
+/** Formats a per-second rate as `12/s` or `3/min`. */
 export function often(rate: number): string {
   if (rate >= 9.95) return `${Math.round(rate).toLocaleString("en")}/s`;
   if (rate >= 1) return `${rate.toFixed(1)}/s`;
@@ -49,7 +49,7 @@ export function often(rate: number): string {
 const time = (seconds: number): string =>
   seconds < 1 ? `${Math.round(seconds * 1000)} ms` : `${seconds.toFixed(1)} s`;
 
-/** What people ask of a service at its web addresses. */
+/** Charts the HTTP requests to a service's web addresses. */
 export function WebCharts({ service }: { service: string }) {
   const usage = useUsage();
   const points = (figure: 0 | 1 | 2 | 3) => usage.sums("web", [service], figure);

@@ -10,7 +10,7 @@ import { LEAST, cores } from "./charts";
 import { CPU, type Figure } from "./history";
 import { type Past, peak, series, times } from "./past";
 
-const MOST = 60; // charts at a time
+const MOST = 60; // maximum charts displayed
 
 interface Props {
   of: "Services" | "Nodes";
@@ -18,7 +18,7 @@ interface Props {
   days: number;
 }
 
-/** What each service or node used in the last days, those with the highest peak first. */
+/** Charts the usage of each service or node over the last `days` days, highest peak first. */
 export function Days({ of, figure, days }: Props) {
   const since = useMemo(() => Math.floor(Date.now() / 1000) - days * 86400, [days]);
   const [past, trouble] = useLoaded<Past>(`/shoal/v1/cluster/usage/history?since=${since}`);

@@ -1,13 +1,13 @@
-/** The stream of usage, open while somebody looks at it and a minute longer. */
+/** The usage stream, which stays open while a component uses it and for one minute afterward. */
 import { signal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { lines } from "../api";
 import { History, type UsageLine } from "./history";
 
-const LINGER = 60_000; // ms: whoever comes back finds the last minutes
-const PAUSE = 5000; // ms before the next try
+const LINGER = 60_000; // ms; preserves recent history for a user who navigates back
+const PAUSE = 5000; // ms; reconnect delay
 
-/** Counts up with each line of `usage`: read it to be drawn again. */
+/** Incremented for each sample added to `usage`. Read it in a component to rerender on updates. */
 export const usageTick = signal(0);
 export const usage = new History();
 
@@ -23,13 +23,13 @@ async function follow(stop: AbortSignal): Promise<void> {
         usageTick.value++;
       }
     } catch {
-      // The notice about the lost connection says enough.
+      // The connection notice already reports this failure.
     }
     await new Promise((resolve) => setTimeout(resolve, PAUSE));
   }
 }
 
-/** In a component that shows usage: keeps it coming. */
+/** Returns the usage history and keeps the stream open while the component is mounted. */
 export function useUsage(): History {
   useEffect(() => {
     users++;

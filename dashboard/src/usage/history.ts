@@ -1,17 +1,17 @@
-/** The last minutes of what tasks and nodes use, in memory that does not grow with time. Pure. */
+/** Stores the last few minutes of task and node usage in fixed-size buffers. Performs no I/O. */
 
 export interface UsageLine {
   at: number; // Unix seconds
   tasks: Record<string, number[]>; // cpu in cores, memory in bytes, network and disk in bytes/s
   nodes: Record<string, number[]>; // cpu in cores, memory in bytes
-  /** By service: answers a second with 1xx to 5xx, those that failed, and seconds until tasks answered. */
+  /** Per service: responses per second for 1xx to 5xx, failed requests per second, and response time in seconds. */
   web?: Record<string, [statuses: number[], failed: number, seconds: number]>;
 }
 
 export const POINTS = 60;
 const FIGURES = 4;
 
-/** Figures of things by their ids, each in a ring of `POINTS` places. What was not told is NaN. */
+/** Holds a ring buffer of `POINTS` samples for each ID. Missing values are NaN. */
 class Rings {
   private rings = new Map<string, Float32Array>();
 
@@ -35,10 +35,13 @@ class Rings {
 export type Figure = 0 | 1 | 2 | 3;
 export const [CPU, MEMORY, NETWORK, DISK] = [0, 1, 2, 3] as const;
 
-export const [REQUESTS, REFUSED, FAILED, WAIT] = [0, 1, 2, 3] as const; // of `web`
+export const [REQUESTS, REFUSED, FAILED, WAIT] = [0, 1, 2, 3] as const; // metric indexes for `web`
 type Kind = "tasks" | "nodes" | "web";
 
-/** Requests, 4xx, 5xx with those that no task answered, and the time, which is not known where nobody asked. */
+/**
+ * Converts web samples to total requests, 4xx, 5xx (including requests that no task answered) and response time, which
+ * is NaN if there were no requests.
+ */
 function answered(told: NonNullable<UsageLine["web"]>): Record<string, number[]> {
   return Object.fromEntries(
     Object.entries(told).map(([service, [statuses, failed, seconds]]) => {
@@ -51,8 +54,8 @@ function answered(told: NonNullable<UsageLine["web"]>): Record<string, number[]>
 export class History {
   readonly tasks = new Rings();
   readonly nodes = new Rings();
-  readonly web = new Rings(); // by services' names
-  private told = 0; // lines so far
+  readonly web = new Rings(); // keyed by service name
+  private told = 0; // samples received
   private times: number[] = [];
 
   add(line: UsageLine): void {
@@ -63,7 +66,7 @@ export class History {
     this.web.write(place, answered(line.web ?? {}));
   }
 
-  /** `POINTS` sums of one figure over `ids`, the newest last; null where none of them told it. */
+  /** Returns `POINTS` sums of one metric over `ids`, newest last. A sum is null if no ID reported a value. */
   sums(kind: Kind, ids: Iterable<string>, figure: Figure): { at: number; value: number | null }[] {
     const values = new Float64Array(POINTS);
     const known = new Uint8Array(POINTS);
@@ -78,18 +81,18 @@ export class History {
       }
     }
     return Array.from(values, (_, index) => {
-      const place = (this.told + index) % POINTS; // the oldest first
+      const place = (this.told + index) % POINTS; // oldest first
       return { at: this.times[place] ?? 0, value: known[place] ? values[place]! : null };
     });
   }
 
-  /** The newest figure, or null. */
+  /** Returns the latest value, or null if it is missing. */
   last(kind: Kind, id: string, figure: Figure): number | null {
     const value = this.told ? this[kind].get(id)?.[((this.told - 1) % POINTS) * FIGURES + figure] : undefined;
     return value === undefined || Number.isNaN(value) ? null : value;
   }
 
-  /** Requests a second to a service in all the minutes that are known, or null. */
+  /** Returns a service's mean requests per second over the stored history, or null if there is no data. */
   mean(service: string): number | null {
     const known = this.sums("web", [service], REQUESTS).flatMap(({ value }) => value ?? []);
     return known.length ? known.reduce((sum, value) => sum + value, 0) / known.length : null;

@@ -13,7 +13,7 @@ import { CPU, type Figure, MEMORY } from "./history";
 import { Days } from "./days";
 import "./usage.css";
 
-const MOST = 60; // charts at a time: whoever looks for others searches
+const MOST = 60; // maximum charts displayed; search finds the rest
 
 interface Item {
   id: string;
@@ -41,7 +41,7 @@ function items(by: string): Item[] {
   }));
 }
 
-/** A chart for each service or node, the hungriest first. */
+/** Renders a chart for each service or node, highest usage first. */
 function Each({ by, figure }: { by: string; figure: Figure }) {
   const usage = useUsage();
   const now = ({ kind, ids }: Item): number => ids.reduce((sum, id) => sum + (usage.last(kind, id, figure) ?? 0), 0);

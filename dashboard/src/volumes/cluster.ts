@@ -1,22 +1,22 @@
-/** Volumes of all nodes as the managers know them, and how they are doing. Pure. */
+/** API types and pure status helpers for the volumes of all nodes, as the managers report them. */
 import type { Tone } from "../ui/mark";
 import { count } from "../ui/units";
 
 export interface Copy {
   Node: string;
-  State: string; // the node's
-  Taken: string | null; // null: the first one is on its way
+  State: string; // state of the node
+  Taken: string | null; // null while the first snapshot is being replicated
 }
 
-/** What comes after `Services` is there where the cluster keeps the volume: then it has a home. */
+/** The fields after `Services` are present only for cluster-managed volumes, which have a primary (`Home`). */
 export interface Volume {
   Name: string;
-  Home: string; // a node's name
+  Home: string; // name of the primary node
   Nodes: { Name: string; State: string }[];
   Services: string[];
-  HomeID?: string; // several nodes may have one name
+  HomeID?: string; // node names are not unique
   Size?: number;
-  Wanted?: number; // copies
+  Wanted?: number; // desired number of replicas
   Copies?: Copy[];
   Aside?: { Node: string; Name: string }[];
   Moving?: string;
@@ -24,10 +24,10 @@ export interface Volume {
   Note?: string;
   Trouble?: string;
   BackedUp?: string | null;
-  Target?: string; // of its plan of backups
+  Target?: string; // target of its backup plan
 }
 
-/** One that only this node knows, so far. */
+/** Returns the entry for a volume that only this node knows about so far. */
 export const local = (Name: string, node: string): Volume => ({
   Name,
   Home: "",
@@ -35,7 +35,7 @@ export const local = (Name: string, node: string): Volume => ({
   Services: [],
 });
 
-/** The cluster's volumes, and those of this node that it does not know. */
+/** Returns the cluster's volumes plus the local volumes that the managers do not know about. */
 export function merged(cluster: readonly Volume[], here: readonly string[], node: string): Volume[] {
   const known = new Set(cluster.map(({ Name }) => Name));
   return [...cluster, ...here.filter((name) => !known.has(name)).map((name) => local(name, node))];
@@ -43,7 +43,7 @@ export function merged(cluster: readonly Volume[], here: readonly string[], node
 
 export const seconds = (time: string): number => Date.parse(time) / 1000;
 
-/** When the newest copy was made, in Unix seconds. */
+/** Returns the time of the newest replica's snapshot, in Unix seconds. */
 export function newest({ Copies = [] }: Volume): number | undefined {
   const times = Copies.flatMap(({ Taken }) => (Taken ? [seconds(Taken)] : []));
   return times.length ? Math.max(...times) : undefined;
@@ -55,7 +55,7 @@ export interface Judged {
   why: string;
 }
 
-/** What somebody should know of it, the most important first. */
+/** Returns the volume's status. The most important condition takes precedence. */
 export function judged(volume: Volume): Judged {
   const { Home, Nodes, Wanted = 0, Copies = [], Aside = [], Moving, Closed, Note, Trouble } = volume;
   const home = Nodes.find(({ Name }) => Name === Home);

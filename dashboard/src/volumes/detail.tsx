@@ -22,7 +22,7 @@ interface Props {
   again: () => Promise<void>;
 }
 
-/** From all nodes; one that only this node has, from there at once. */
+/** Removes a volume from all nodes. A volume that exists only on this node is removed directly. */
 async function remove({ Name, Home, Nodes }: Volume): Promise<boolean> {
   const isHere = !Home && Nodes.length === 1 && Nodes[0]?.Name === session.value?.server;
   const text = `All its files are lost${isHere ? "" : ", on all nodes, with its copies"}. Backups stay.`;
@@ -107,7 +107,7 @@ function CopyTable({ of, wanted }: { of: readonly Copy[]; wanted: number }) {
   );
 }
 
-/** What a former home had, which is never removed by itself. */
+/** Lists data left on former primaries, which is never removed automatically. */
 function Former({ volume: { Aside = [] }, again }: Pick<Props, "volume" | "again">) {
   const discard = async (name: string, node: string): Promise<void> => {
     const text = `It is what ${node} had when another node took its place. What was written there last may be nowhere else.`;

@@ -4,13 +4,13 @@ import { useEvents, useLoaded } from "../ui/load";
 import { type Volume, merged } from "./cluster";
 
 export const PATH = "/shoal/v1/cluster/volumes";
-const LOOK = 20_000; // ms: copies are made without events
+const LOOK = 20_000; // ms; poll interval, because replication emits no events
 
 interface Here {
   Volumes: { Name: string }[] | null;
 }
 
-/** The volumes that the user sees, as they are now. Those of this node are no answer of the managers. */
+/** Returns the live list of volumes visible to the user. Local volumes come from this node, not from the managers. */
 export function useVolumes(): { found: Volume[] | null; trouble: string; again: () => Promise<void> } {
   const [cluster, trouble, lookAtAll] = useLoaded<Volume[]>(PATH);
   const [here, , lookHere] = useLoaded<Here>(can("GET /volumes") ? "/volumes" : PATH);

@@ -19,7 +19,7 @@ import { Detail } from "./detail";
 import { Create } from "./dialogs";
 import { useVolumes } from "./follow";
 
-/** Those of all nodes. */
+/** Lists the volumes of all nodes. */
 export default function Volumes({ rest: [name] }: PageProps) {
   const { found, trouble, again } = useVolumes();
   const users = useUsers();
@@ -57,7 +57,7 @@ export default function Volumes({ rest: [name] }: PageProps) {
   );
 }
 
-/** Services of the cluster, and containers of this node. */
+/** Returns a function that lists the cluster's services and this node's containers that use a volume. */
 function useUsers(): (volume: Volume) => User[] {
   const [containers] = useLoaded<Container[]>("/containers/json?all=1");
   const own = useMemo(() => usersOf("volumes", [], containers ?? []), [containers]);

@@ -1,4 +1,4 @@
-/** Web addresses of services, as the API has them: how they are doing, and what to say of their certificates and settings. Pure. */
+/** API types for web routes, and pure functions that describe their health, certificates and settings. */
 import type { Health } from "../health";
 import { type Codec, bytes, time } from "../services/codecs";
 import { duration } from "../ui/time";
@@ -12,23 +12,23 @@ export interface Address {
   URL: string;
   Service: string;
   ServiceID: string;
-  Port: number; // of the tasks, 0 where it is not known
-  Troubles: string[]; // those of nodes come last
+  Port: number; // target port of the tasks; 0 if unknown
+  Troubles: string[]; // node errors come last
   Until: string | null;
-  // Managers of the release before leave these out.
-  Shown?: string; // the URL in people's own letters
-  Nodes?: Record<string, string>; // those that do not lead there, by name, and why
-  Steps?: Record<string, string>; // what to do about some troubles
+  // Managers of the previous release omit the following fields.
+  Shown?: string; // the URL with its hostname in Unicode
+  Nodes?: Record<string, string>; // nodes that do not serve the route: name to reason
+  Steps?: Record<string, string>; // suggested fixes for some of the errors
   Settings?: Record<string, Value>;
   Certificate?: { Issuer: string; Since: string; Until: string; Renewal: string | null } | null;
-  Pending?: boolean; // its first certificate is on the way
+  Pending?: boolean; // the first certificate has not been issued yet
 }
 
-/** What is wrong with the address itself, not with a node. */
+/** Returns the errors of the route itself, excluding node errors. */
 export const troubles = ({ Troubles, Nodes = {} }: Address): string[] =>
   Troubles.slice(0, Troubles.length - Object.keys(Nodes).length);
 
-/** `running`: tasks of its service. */
+/** Returns a route's status. `running` is the number of running tasks of its service. */
 export function addressHealth(address: Address, running: number): Health {
   const why = troubles(address).join("; ");
   if (!why) return { tone: "good", word: "ok", why };
@@ -39,13 +39,13 @@ export function addressHealth(address: Address, running: number): Health {
     : { tone: "warn", word: "needs a look", why };
 }
 
-/** Whether a browser can go there: a * stands for any name. */
+/** Returns whether a browser can open the URL, which excludes wildcard hosts. */
 export const isOpen = (url: string): boolean => /^https?:\/\/[^*]+$/.test(url);
 
-/** What the list calls a URL. */
+/** Strips the scheme from a URL, as the route list does. */
 export const addressOf = (url: string): string => url.replace(/^https?:\/\//, "");
 
-/** As people read it. */
+/** Returns the route's address for display. */
 export const shown = ({ Shown, URL }: Address): string => addressOf(Shown ?? URL);
 
 const hostOf = ({ Address }: Address): string => Address.split("/")[0]!;
@@ -53,13 +53,13 @@ const isHere = (address: Address): boolean => /\.?(localhost|internal)$/.test(ho
 const needsCertificate = (address: Address): boolean =>
   !["off", "passthrough"].includes(String(address.Settings?.["TLS"])) && !isHere(address);
 
-/** Whether the cluster got the certificate, or is to get it, from an authority. */
+/** Returns whether the cluster obtains the route's certificate from a CA. */
 export const isRenewed = (address: Address): boolean => needsCertificate(address) && !address.Settings?.["Certificate"];
 
-/** The name that a certificate is asked for by. */
+/** Returns the hostname that the certificate is requested for. */
 export const certified = hostOf;
 
-/** Whose certificate clients see. */
+/** Describes the issuer of the certificate that clients see. */
 export function issuer(address: Address): string {
   if (address.Settings?.["TLS"] === "off") return "none, by HTTP alone";
   if (address.Settings?.["TLS"] === "passthrough") return "that of its tasks";
@@ -67,7 +67,7 @@ export function issuer(address: Address): string {
   return isHere(address) ? "the node's own" : "none yet";
 }
 
-/** `in 62 d`, "" without a certificate. `now` in Unix seconds. */
+/** Formats the certificate's expiry as `in 62 d`, or "" if there is none. `now` is in Unix seconds. */
 export function ends({ Until }: Address, now: number): string {
   if (!Until) return "";
   const left = Date.parse(Until) / 1000 - now;
@@ -76,7 +76,7 @@ export function ends({ Until }: Address, now: number): string {
 
 const CODECS: Record<string, Codec<number>> = { MaxBody: bytes, Timeout: time };
 
-/** What somebody chose, by the words of compose files: `strip, rate: 20/s`. */
+/** Formats the route's settings with their compose file keys: `strip, rate: 20/s`. */
 export const settings = ({ Settings = {} }: Address): string =>
   Object.entries(Settings)
     .map(([field, value]) => {
@@ -101,7 +101,7 @@ export interface Away {
   next: string;
 }
 
-/** Nodes that do not lead to services, those with the same reason together. */
+/** Returns the nodes that do not route to services, grouped by reason. */
 export function away(addresses: readonly Address[]): Away[] {
   const found = new Map<string, Away>();
   for (const { Nodes = {}, Steps } of addresses)

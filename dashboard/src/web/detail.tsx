@@ -39,7 +39,7 @@ function When({ at, text }: { at: string; text: string }) {
   );
 }
 
-/** One address. Services with a weight may share it. */
+/** Shows one web address, which several weighted services can share. */
 export function Detail({ of, again }: { of: readonly Address[]; again: () => Promise<void> }) {
   const first = of[0]!;
   const { tone, word } = healthOf(first);

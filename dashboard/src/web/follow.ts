@@ -3,13 +3,13 @@ import { health } from "../live";
 import { useEvents, useLoaded } from "../ui/load";
 import { type Address, PATH } from "./addresses";
 
-/** The web addresses that the user sees, as they are now. */
+/** Returns the live list of web addresses visible to the user. */
 export function useAddresses(): { found: Address[] | null; trouble: string; again: () => Promise<void> } {
   const [found, trouble, again] = useLoaded<Address[]>(PATH);
   useEvents(["service", "node", "certificate"], again);
   const running = found?.map(({ ServiceID }) => health.value.get(ServiceID)?.running).join();
   useEffect(() => {
-    if (running) void again(); // tasks have no events
+    if (running) void again(); // tasks emit no events
   }, [running]);
   return { found, trouble, again };
 }

@@ -20,7 +20,7 @@ import { Detail, healthOf } from "./detail";
 import { useAddresses } from "./follow";
 import { Settings } from "./settings";
 
-/** A text in two lines at most; the whole one shows on hovering. */
+/** Renders text clamped to two lines, with the full text in a tooltip. */
 const Lines = ({ of }: { of: string }) => (
   <span class="reasoned" title={of}>
     {of}
@@ -110,7 +110,7 @@ function List({ of }: { of: readonly Address[] }) {
   );
 }
 
-/** Addresses at which people reach services: where they lead, their certificates, and what is wrong. */
+/** Lists web addresses with their target services, certificates and errors. */
 export default function Web({ rest: [chosen] }: PageProps) {
   const { found, trouble, again } = useAddresses();
   const [changing, setChanging] = useState(false);

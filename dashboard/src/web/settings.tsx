@@ -10,7 +10,7 @@ type Field<T> = { [name in keyof Typed]: Typed[name] extends T ? name : never }[
 
 const TITLE = "Certificates and proxies";
 
-/** How the cluster gets certificates, and whom its proxies trust. Its secrets are never shown. */
+/** Edits the cluster's certificate and trusted proxy settings. Secret values are never displayed. */
 export function Settings({ onClose }: { onClose: () => void }) {
   const [told, setTold] = useState<Told | null>(null);
   const [failed, setFailed] = useState("");

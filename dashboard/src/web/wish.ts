@@ -1,4 +1,4 @@
-/** The cluster's settings of web addresses as the API has them, as its form does, and what to change. Pure. */
+/** Pure functions that convert the cluster's web settings between the API and the form, and build update requests. */
 import { words } from "../notify/receivers";
 import { labels } from "../services/codecs";
 
@@ -13,7 +13,10 @@ export interface Told {
   Labels: string;
 }
 
-/** `roots`, `bindingKey` and `dnsSettings` are never shown: what is empty stays as it is. */
+/**
+ * Returns the initial form values. `roots`, `bindingKey` and `dnsSettings` are never displayed; leaving them empty
+ * keeps the stored values.
+ */
 export const typed = (told: Told) => ({
   directory: told.Directory,
   roots: "",
@@ -32,7 +35,10 @@ export type Typed = ReturnType<typeof typed>;
 
 export const isChanged = (told: Told, now: Typed): boolean => JSON.stringify(typed(told)) !== JSON.stringify(now);
 
-/** What `POST` takes: what has changed, and what belongs to that. Throws an Error with a sentence. */
+/**
+ * Builds the `POST` body from the changed fields and those that must accompany them. Invalid input throws an Error with
+ * a user-facing message.
+ */
 export function change(told: Told, now: Typed): Record<string, unknown> {
   const before = typed(told);
   const differs = (...fields: (keyof Typed)[]): boolean => fields.some((field) => before[field] !== now[field]);

@@ -1,5 +1,5 @@
 #!/bin/sh
-# The page: which task answered, on which host name, in which version.
+# Prints a page with the task name, hostname and version.
 cat <<PAGE
 Content-Type: text/html; charset=utf-8
 Cache-Control: no-store
