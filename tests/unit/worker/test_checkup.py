@@ -192,7 +192,7 @@ def test_every_check_runs_on_this_host(tmp_path: Path) -> None:
 
 
 def make_checkup(*made: checks.Check) -> NodeChecker:
-    membership: Any = SimpleNamespace(identity=NODE_IDENTITY, trouble="")
+    membership: Any = SimpleNamespace(identity=NODE_IDENTITY, error="")
     return NodeChecker(Settings(), membership, made)
 
 
@@ -248,8 +248,8 @@ async def test_a_removed_manager_is_not_asked_about_the_cluster() -> None:
     """The manager would only report that there is no leader."""
     out = Finding(level=ERROR, topic=MEMBERSHIP, text="this node is not in the cluster any more: it was removed")
     networks = SimpleNamespace(diagnose=AsyncMock(return_value=([], [])))
-    health = SimpleNamespace(node_id="a", is_out=True, examine=AsyncMock(return_value=[out]))
-    manager = SimpleNamespace(wanted=True, ask_any=AsyncMock(side_effect=AssertionError))
+    health = SimpleNamespace(node_id="a", is_refused=True, run_checks=AsyncMock(return_value=[out]))
+    manager = SimpleNamespace(has_local_manager=True, call_any=AsyncMock(side_effect=AssertionError))
     (route,) = routes(SimpleNamespace(networks=networks), manager, health)  # type: ignore[arg-type]
     app = http.create_application()
     app.add_routes([route])

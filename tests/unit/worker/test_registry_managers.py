@@ -40,7 +40,7 @@ async def test_slow_managers_are_retried_with_a_longer_timeout(monkeypatch: pyte
     async with serving(app, tls=Tls(root.identity("manager")).server) as address:
         identity = SimpleNamespace(managers=[nobody, address])
         membership: Any = SimpleNamespace(
-            manages=False,
+            runs_manager=False,
             identity=identity,
             managers=lambda: identity.managers,
             client_context=lambda: Tls(root.identity("worker", "worker")).client,
@@ -66,6 +66,6 @@ async def test_request_is_retried_across_a_leader_change(monkeypatch: pytest.Mon
             raise answer
         return answer
 
-    manager: Any = SimpleNamespace(ask_any=next_response)
+    manager: Any = SimpleNamespace(call_any=next_response)
     membership: Any = SimpleNamespace(managers=lambda: ["one:2377"])
     assert await RetryingManagerClient(manager, membership).call("/ask", FakeRequest()) == b"done"

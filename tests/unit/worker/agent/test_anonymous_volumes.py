@@ -67,7 +67,7 @@ class FakeNode:
             service_annotations={COMPOSE_MODE_LABEL: "true", **labels},
             desired_state=TaskState.RUNNING,
         )
-        found: InheritedStorage | None = self.keeping.heritage(self.tasks[id], Assignments(tasks=self.tasks))
+        found: InheritedStorage | None = self.keeping.find_inheritance(self.tasks[id], Assignments(tasks=self.tasks))
         return found
 
     def run(self, id: str, level: int = 1, **labels: str) -> tuple[str, str]:
@@ -84,7 +84,7 @@ class FakeNode:
             record=record,
             labels=task_labels(self.tasks[id]),
             running=True,
-            goes_on=True,
+            is_alive=True,
             state=ContainerState(status="running"),
         )
         self.containers.there.append(container)
@@ -98,7 +98,7 @@ class FakeNode:
         container.state = ContainerState(status="exited", finished_at=self.now)
 
     async def remove(self, id: str) -> None:
-        await self.keeping.remove(self.find(id))
+        await self.keeping.remove_container(self.find(id))
         del self.tasks[id]
 
     def find(self, id: str) -> Any:
@@ -150,9 +150,9 @@ def test_renewal_label_replaces_anonymous_volumes_once(node: FakeNode) -> None:
 def test_tasks_of_plain_swarm_services_inherit_nothing(node: FakeNode) -> None:
     node.run("a")
     task = replace(node.tasks["a"], service_annotations={})
-    assert node.keeping.heritage(task, Assignments()) is None
+    assert node.keeping.find_inheritance(task, Assignments()) is None
 
 
 def test_scheduled_job_run_inherits_nothing(node: FakeNode) -> None:
     task = Task(id="t1", service_id="backup", slot=1, service_annotations={COMPOSE_MODE_LABEL: ""}, fresh=True)
-    assert node.keeping.heritage(task, Assignments()) is None
+    assert node.keeping.find_inheritance(task, Assignments()) is None

@@ -24,10 +24,10 @@ def pulled_images(image: str, policy: str, *here: str, confined: bool = False) -
         if name not in here:
             raise NotFound(f"No such image: {name}")
 
-    async def ensure(reference: Reference, *_: Any) -> None:
+    async def pull_quietly(reference: Reference, *_: Any) -> None:
         pulled.append(reference.familiar)
 
-    engine = SimpleNamespace(images=SimpleNamespace(find=find), distribution=SimpleNamespace(ensure=ensure))
+    engine = SimpleNamespace(images=SimpleNamespace(find=find), distribution=SimpleNamespace(pull_quietly=pull_quietly))
     mine = replace(task(image=image, pull_policy=policy), confined=confined)
     asyncio.run(ensure_task_images(cast("Engine", engine), mine, make_assignments(mine)))
     return pulled

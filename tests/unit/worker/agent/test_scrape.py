@@ -42,7 +42,7 @@ HANDLERS = {
 class FakeNetworks:
     """Fake networking for one container, in which the name "queue" resolves to this process."""
 
-    def address(self, name: str, networks: list[str]) -> str:
+    def resolve_address(self, name: str, networks: list[str]) -> str:
         return "127.0.0.1" if (name, networks) == ("queue", ["work"]) else ""
 
     async def open_socket(self, _: str, __: str) -> socket.socket:

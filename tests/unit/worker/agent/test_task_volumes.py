@@ -34,16 +34,16 @@ class FakeReplicator:
         self.sent: list[tuple[str, str]] = []
         self.refuses = 0
 
-    def want(self, homes: object, tasks: object) -> None:
+    def set_desired(self, homes: object, tasks: object) -> None:
         pass
 
     def states(self) -> dict[str, VolumeState]:
         return self.told
 
-    async def ready(self, names: Sequence[str]) -> None:
+    async def ensure_ready(self, names: Sequence[str]) -> None:
         self.asked.append(names)
 
-    async def last_copy(self, name: str, node_id: str) -> None:
+    async def run_final_sync(self, name: str, node_id: str) -> None:
         if self.refuses:
             self.refuses -= 1
             raise Unavailable("no space left on node b")
@@ -62,7 +62,7 @@ class VolumeHarness:
 
     def run_with_it(self, name: str) -> Any:
         point = SimpleNamespace(rw=True, type="volume", name="data")
-        container = SimpleNamespace(name=name, labels={}, goes_on=True, record=SimpleNamespace(mounts=[point]))
+        container = SimpleNamespace(name=name, labels={}, is_alive=True, record=SimpleNamespace(mounts=[point]))
         self.containers.append(container)
         return container
 

@@ -30,7 +30,7 @@ async def test_prune_keeps_volumes_that_were_created_for_services(tmp_path: Path
     await volumes.create("primary")
     volumes.record_epoch("primary", 1)
     engine = cast(Engine, SimpleNamespace(volumes=volumes, events=events))
-    manager = cast(ManagerApi, SimpleNamespace(ask_any=reject))
+    manager = cast(ManagerApi, SimpleNamespace(call_any=reject))
 
     prune = next(route.handler for route in routes(engine, manager) if route.path == "/volumes/prune")
     await prune(make_mocked_request("POST", '/volumes/prune?filters={"all":["true"]}'))

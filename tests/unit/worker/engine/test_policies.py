@@ -129,9 +129,9 @@ def test_start_period_uses_the_monotonic_clock(monkeypatch: pytest.MonkeyPatch) 
 
         container: Any = SimpleNamespace(
             config=SimpleNamespace(healthcheck=check), state=ContainerState(started_at=began, health=Health()), paused=False, active=True,
-                held_until=0.0,
-            note_health=record_health,
-            ended=SimpleNamespace(future=lambda: over),
+                frozen_until=0.0,
+            record_health=record_health,
+            ended=SimpleNamespace(next_occurrence=lambda: over),
         )  # fmt: skip
         await health_module.watch_health(Mock(), container)
         assert 60 <= loop.time() <= 100
@@ -146,7 +146,7 @@ def test_failed_probe_is_ignored_while_container_is_quiesced(monkeypatch: pytest
         over, notes = loop.create_future(), []
 
         async def probe(*_: object) -> HealthResult:
-            container.held_until = loop.time() + 1 if loop.time() < 25 else 0.0
+            container.frozen_until = loop.time() + 1 if loop.time() < 25 else 0.0
             return _result(0, 1)
 
         def record_health(health: Health) -> None:
@@ -155,8 +155,8 @@ def test_failed_probe_is_ignored_while_container_is_quiesced(monkeypatch: pytest
 
         monkeypatch.setattr(health_module, "_probe", probe)
         container: Any = SimpleNamespace(
-            config=SimpleNamespace(healthcheck=check), state=ContainerState(health=Health()), paused=False, active=True, held_until=0.0,
-            note_health=record_health, ended=SimpleNamespace(future=lambda: over),
+            config=SimpleNamespace(healthcheck=check), state=ContainerState(health=Health()), paused=False, active=True, frozen_until=0.0,
+            record_health=record_health, ended=SimpleNamespace(next_occurrence=lambda: over),
         )  # fmt: skip
         await health_module.watch_health(Mock(), container)
         assert notes == [pytest.approx(30, abs=2)]

@@ -13,7 +13,7 @@ from worker.membership.manager_api import ManagerApi
 
 
 async def test_closed_client_returns_defaults_or_raises_unavailable(tmp_path: Path) -> None:
-    membership: Any = SimpleNamespace(manages=True, refusal=lambda: "", client_context=None)
+    membership: Any = SimpleNamespace(runs_manager=True, no_manager_reason=lambda: "", client_context=None)
     async with ManagerApi(Settings(state=tmp_path), membership) as manager:
         pass
     assert await manager.get("/shoal/v1/swarm-info", "nothing") == "nothing"
@@ -32,7 +32,7 @@ async def test_get_is_retried_after_a_dropped_connection_but_post_is_not(tmp_pat
         writer.close()
 
     settings = Settings(state=tmp_path)
-    membership: Any = SimpleNamespace(manages=True, refusal=lambda: "", client_context=None)
+    membership: Any = SimpleNamespace(runs_manager=True, no_manager_reason=lambda: "", client_context=None)
     server = await asyncio.start_unix_server(handle_connection, settings.manager_socket)
     async with ManagerApi(settings, membership) as manager:
         assert await manager.call("GET", "/swarm") == b"{}"

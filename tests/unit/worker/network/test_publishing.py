@@ -16,7 +16,7 @@ class FakePortAllocator:
     def __init__(self) -> None:
         self.held: set[int] = set()
 
-    def take(self, protocol: str, addresses: Sequence[str], first: int, last: int) -> int:
+    def reserve(self, protocol: str, addresses: Sequence[str], first: int, last: int) -> int:
         wanted = range(first, max(first, last) + 1) if first else range(40001, 40010)
         free = [port for port in wanted if port not in self.held]
         if not free:
@@ -24,7 +24,7 @@ class FakePortAllocator:
         self.held.add(free[0])
         return free[0]
 
-    def give(self, protocol: str, addresses: Sequence[str], port: int) -> None:
+    def release(self, protocol: str, addresses: Sequence[str], port: int) -> None:
         self.held.discard(port)
 
 

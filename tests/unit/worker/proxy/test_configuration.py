@@ -109,7 +109,7 @@ _ROUTES = st.builds(
 
 
 @settings(max_examples=15, deadline=None)
-@given(st.lists(_ROUTES, min_size=1, max_size=8, unique_by=lambda address: address.at), _TEXT, _TEXT)
+@given(st.lists(_ROUTES, min_size=1, max_size=8, unique_by=lambda address: address.host_path), _TEXT, _TEXT)
 def test_user_input_cannot_inject_directives(addresses: list[WebRoute], account: str, page: str) -> None:
     """HAProxy accepts the configuration, and every line starts with a known keyword."""
     told = WebSettings(accounts={"a1": f"{account}:{page}\n".encode()}, pages={"p1": page.encode()}, thumbprint=account)

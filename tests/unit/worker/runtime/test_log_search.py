@@ -28,7 +28,11 @@ def nanos(second: int) -> int:
 @pytest.fixture
 def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return a log of two files that are large relative to the read size."""
-    for module, name, size in ((cri, "MAX_LINE", 5000), (cri, "_NEAR", 3000), (logs, "_CHUNK", 40_000)):
+    for module, name, size in (
+        (cri, "MAX_LINE_SIZE", 5000),
+        (cri, "_BISECT_THRESHOLD", 3000),
+        (logs, "_READ_BUDGET", 40_000),
+    ):
         monkeypatch.setattr(module, name, size)
     made = tmp_path / "ctr.log"
     Path(f"{made}.1").write_bytes(b"".join(map(record, range(1000))))

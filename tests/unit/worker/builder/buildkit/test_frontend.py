@@ -79,7 +79,7 @@ class _FakeBuilder:
         yield self._folder
 
     @asynccontextmanager
-    async def helpers(self) -> AsyncIterator[HelperPool]:
+    async def helper_pool(self) -> AsyncIterator[HelperPool]:
         spare = WarmHelper()
         try:
             async with HelperPool(spare) as helpers:

@@ -24,7 +24,7 @@ class FakeDownload:
         self.done: asyncio.Future[Path] = asyncio.get_running_loop().create_future()
         self.arrival = DownloadReader(DIGEST, self, self.done)  # type: ignore[arg-type]
 
-    def arriving(self, digest: str) -> PartialBlob | None:
+    def active_download(self, digest: str) -> PartialBlob | None:
         assert digest == DIGEST
         return self.part
 

@@ -23,7 +23,7 @@ OFFSITE = {"offsite": Target(name="offsite", repository="s3:there", key="k")}
 class FakeRepository:
     """Records the volume name and the hour of each backup in `saved`."""
 
-    tag = "cluster-1"
+    cluster_tag = "cluster-1"
 
     def __init__(self, folder: Path, clock: Callable[[], float]) -> None:
         self.targets = TargetStore(folder)
@@ -35,13 +35,17 @@ class FakeRepository:
         self.meanwhile: Callable[[], None] = lambda: None
         self.clock = clock
 
-    async def begin(self, target: Target) -> None:
+    async def ensure_repository(self, target: Target) -> None:
         assert target.key
 
-    async def snapshots(self, place: str, name: str) -> Sequence[BackupSnapshot]:
+    async def list_snapshots(self, place: str, name: str) -> Sequence[BackupSnapshot]:
         return [
             BackupSnapshot(
-                id="", volume=name, node="old", time=datetime.fromtimestamp(START + hour * HOUR, UTC), tags=[self.tag]
+                id="",
+                volume=name,
+                node="old",
+                time=datetime.fromtimestamp(START + hour * HOUR, UTC),
+                tags=[self.cluster_tag],
             )
             for volume, hour in self.saved
             if volume == name
@@ -50,20 +54,20 @@ class FakeRepository:
     async def back_up(
         self, name: str, place: str, key: str = "", tag: str = ""
     ) -> AsyncGenerator[dict[str, Any], None]:
-        assert (place, tag) == ("offsite", self.tag)
+        assert (place, tag) == ("offsite", self.cluster_tag)
         if self.broken:
             raise Unavailable("the line is cut")
         self.meanwhile()
         self.saved.append((name, round((self.clock() - START) / HOUR, 2)))
         yield {"aux": {"Size": 7}}
 
-    async def thin_out(self, name: str, place: str, keep: Mapping[str, int]) -> None:
+    async def apply_retention(self, name: str, place: str, keep: Mapping[str, int]) -> None:
         if self.busy:
             self.busy -= 1
             raise Conflict("another node uses the repository")
         self.thinned.append((name, keep))
 
-    async def tidy_up(self, place: str) -> None:
+    async def prune_if_responsible(self, place: str) -> None:
         self.tidied += 1
 
 

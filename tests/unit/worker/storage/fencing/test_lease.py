@@ -27,8 +27,8 @@ def fake_container(id: str, *volumes: str, rw: bool = True, task: bool = True, *
         "config": ContainerConfig(stop_signal="SIGINT", stop_timeout=20),
         "bundle": Path("/run") / id,
         "removing": False,
-        "over": False,
-        "goes_on": True,
+        "is_finished": False,
+        "is_alive": True,
     }
     return cast(Container, SimpleNamespace(**{**known, **more}))
 
@@ -72,7 +72,7 @@ async def test_only_tasks_writing_to_replicated_volumes_have_deadlines(world: Le
         fake_container("own", "data", task=False),
     ]
     db = fake_container("db", "cache", "data")
-    world.containers = [db, *others, fake_container("ended", "data", over=True)]
+    world.containers = [db, *others, fake_container("ended", "data", is_finished=True)]
     world.lease.record_leader_ack(995.0)
     for each in world.containers:
         await world.lease.admit_task(each)
@@ -133,7 +133,7 @@ async def test_deadlines_survive_daemon_restart(world: LeaseHarness) -> None:
 
 
 def test_fenced_task_reports_reason_even_after_lease_is_renewed(world: LeaseHarness, tmp_path: Path) -> None:
-    ended = fake_container("db", "data", goes_on=False, bundle=tmp_path)
+    ended = fake_container("db", "data", is_alive=False, bundle=tmp_path)
     assert world.lease.fencing_reason(ended) == "", "it ended by itself"
     deadline_file.mark_fenced(tmp_path / "pid")
     world.lease.record_leader_ack(1000.0)

@@ -19,8 +19,10 @@ async def test_placements_are_applied_before_later_heartbeat_acks(tmp_path: Path
     def noop(*_: object, **__: object) -> None:
         pass
 
-    lease = SimpleNamespace(want=lambda homes: happened.append([each.node_id for each in homes]), hear=happened.append)
-    agent, services = SimpleNamespace(assign=noop, report_all=noop), SimpleNamespace(update=noop)
+    lease = SimpleNamespace(
+        set_desired=lambda homes: happened.append([each.node_id for each in homes]), record_leader_ack=happened.append
+    )
+    agent, services = SimpleNamespace(assign=noop, resend_statuses=noop), SimpleNamespace(update=noop)
     assigned = AssignmentSet(tmp_path / "assignments")
     intake = AssignmentProcessor(
         assigned,
