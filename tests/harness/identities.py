@@ -61,10 +61,10 @@ class FakeMembership:
         identity = root.identity(node_id, "worker")
         self.identity = replace(identity, advertise="127.0.0.1:1")
         self.tls = Tls(identity)
-        self.alone = False
+        self.is_standalone = False
         self._moved = asyncio.Event()
 
-    async def moved(self) -> None:
+    async def wait_for_identity_switch(self) -> None:
         await self._moved.wait()
 
     def move(self, host: str) -> None:

@@ -88,16 +88,16 @@ class RegistryNode:
         self.url = ""
         self._others = others
 
-    async def settled(self, digest: str) -> None:
+    async def wait_for_download(self, digest: str) -> None:
         pass
 
-    def tell(self) -> None:
+    def announce_blobs(self) -> None:
         pass
 
     def open(self, source: BlobSourceReply, digest: str, offset: int) -> AbstractAsyncContextManager[BlobStream]:
-        raise NotImplementedError("`bring` knows all nodes itself")
+        raise NotImplementedError("`ensure_blob` knows all nodes itself")
 
-    async def bring(
+    async def ensure_blob(
         self, hold: PinSet, want: BlobRequest, size: int | None = None, upstream: Upstream | None = None
     ) -> Path:
         digest, target = want.digest, self.parts.blobs.path(want.digest)
