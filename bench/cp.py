@@ -43,8 +43,9 @@ def main() -> list[BenchResult]:
         figures = []
         for way, words in (("in", into), ("out", out)):
             (ours,) = interleaved_medians(
-                ROUNDS, lambda words=words: _time_command(back, _SHOAL, "-H", peer.url, *words)
-            )  # type: ignore[misc]
+                ROUNDS,
+                lambda words=words: _time_command(back, _SHOAL, "-H", peer.url, *words),  # type: ignore[misc]
+            )
             theirs, floor = (_time_command(back, "docker", "-H", url, *words) for url in (peer.url, nobody))
             figures += [
                 BenchResult(name=f"cp_{way}", value=ours, unit="s"),

@@ -33,9 +33,9 @@ def main(nodes: int = 1000) -> list[BenchResult]:
             name=f"mesh_fill_{format_count(nodes)}_cpu_s", value=cast.manager_cpu_seconds() - before, unit="s"
         )
         one = [
-            _measure_change(cast, nodes, lambda number=number: _add_task(cast, network, number))
+            _measure_change(cast, nodes, lambda number=number: _add_task(cast, network, number))  # type: ignore[misc]
             for number in range(ROUNDS)
-        ]  # type: ignore[misc]
+        ]
         waits, costs = zip(*one, strict=True)
         return [
             filled,

@@ -48,33 +48,33 @@ replace = msgspec.structs.replace
 class FakeNetworks:
     """Records the networks and endpoints that the worker configures."""
 
-    shows_clients = True
-    taken_ports = own_subnets = ()
-    web_trouble = ""
-    raw_refusals: Mapping[str, str] = MappingProxyType({})
+    preserves_client_ip = True
+    conflicting_ports = local_subnets = ()
+    proxy_error = ""
+    raw_config_errors: Mapping[str, str] = MappingProxyType({})
 
     def __init__(self) -> None:
         self.known: set[str] = set()
         self.endpoints: list[Any] = []
 
-    def described(self) -> None: ...
+    def wireguard_info(self) -> None: ...
 
-    def told(self, description: None) -> None: ...
+    def record_keys_sent(self, description: None) -> None: ...
 
-    def rotate(self, asked: int) -> None: ...
+    def rotate_keys(self, asked: int) -> None: ...
 
-    def guests(self) -> list[str]:
+    def attached_containers(self) -> list[str]:
         return []
 
-    async def ensure(self, network: Any, *, patient: bool = False) -> None:
+    async def ensure_network(self, network: Any, *, patient: bool = False) -> None:
         self.known.add(network.id)
 
-    async def forget_idle(self, needed: Any) -> None:
+    async def remove_unused(self, needed: Any) -> None:
         self.known &= needed()
 
-    async def reach(self, peers: list[Any]) -> None: ...
+    async def set_peers(self, peers: list[Any]) -> None: ...
 
-    async def program(self, endpoints: list[Any], web: Any) -> None:
+    async def set_endpoints(self, endpoints: list[Any], web: Any) -> None:
         self.endpoints = endpoints
 
 

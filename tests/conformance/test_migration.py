@@ -241,10 +241,10 @@ async def test_migration_resumes_after_crash_at_each_step(
         [member] = cluster.members
         async with background_writers(cluster):
             await cluster.writes()
-            for module, name in ((seeding, "fill"), (switchover, "note_place")):
+            for module, name in ((seeding, "seed_etcd_log"), (switchover, "save_store_location")):
                 with monkeypatch.context() as patch:
                     patch.setattr(module, name, crash)
-                    if name == "fill":
+                    if name == "seed_etcd_log":
                         await member.migrate(etcd_store(), str(tmp_path))
                     else:
                         await member.start()

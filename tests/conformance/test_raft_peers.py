@@ -58,7 +58,7 @@ async def network() -> AsyncIterator[TlsNetwork]:
 @pytest.fixture
 async def pair(network: TlsNetwork, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[TransportPair]:
     for module in (connection, peers):
-        monkeypatch.setattr(module, "CONNECT", 30.0)  # a connect timeout would drop queued messages
+        monkeypatch.setattr(module, "CONNECT_TIMEOUT", 30.0)  # a connect timeout would drop queued messages
     made = TransportPair(network)
     async with (
         made.a.run("1", made.got["a"].append, [].append),

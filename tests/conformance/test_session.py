@@ -30,33 +30,33 @@ TIMEOUT = 5.0  # seconds
 class FakeNetworks:
     """Records the networks and endpoints that the worker configures."""
 
-    shows_clients = True
-    taken_ports = own_subnets = ()
-    web_trouble = ""
-    raw_refusals: Mapping[str, str] = MappingProxyType({})
+    preserves_client_ip = True
+    conflicting_ports = local_subnets = ()
+    proxy_error = ""
+    raw_config_errors: Mapping[str, str] = MappingProxyType({})
 
     def __init__(self) -> None:
         self.known: set[str] = set()
         self.endpoints: list[wire.ServiceEndpoint] = []
 
-    def described(self) -> None: ...
+    def wireguard_info(self) -> None: ...
 
-    def told(self, description: None) -> None: ...
+    def record_keys_sent(self, description: None) -> None: ...
 
-    def rotate(self, asked: int) -> None: ...
+    def rotate_keys(self, asked: int) -> None: ...
 
-    def guests(self) -> list[str]:
+    def attached_containers(self) -> list[str]:
         return ["own"]
 
-    async def ensure(self, network: Network, *, patient: bool = False) -> None:
+    async def ensure_network(self, network: Network, *, patient: bool = False) -> None:
         self.known.add(network.id)
 
-    async def forget_idle(self, needed: Callable[[], set[str]]) -> None:
+    async def remove_unused(self, needed: Callable[[], set[str]]) -> None:
         self.known &= needed()
 
-    async def reach(self, peers: list[wire.Peer]) -> None: ...
+    async def set_peers(self, peers: list[wire.Peer]) -> None: ...
 
-    async def program(self, endpoints: list[wire.ServiceEndpoint], web: object) -> None:
+    async def set_endpoints(self, endpoints: list[wire.ServiceEndpoint], web: object) -> None:
         self.endpoints = endpoints
 
     async def diagnose(self, networks: list[str], *, repair: bool) -> tuple[list[str], list[Difference]]:

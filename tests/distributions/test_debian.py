@@ -56,9 +56,7 @@ def test_setup_reports_nothing_missing(here: Machine) -> None:
 
 
 def test_systemd_unit_is_valid(here: Machine) -> None:
-    write = (
-        "import shoal.__main__; from shoal.install import steps; steps._write(steps.UNIT, steps.unit(steps.program()))"
-    )
+    write = "import shoal.__main__; from shoal.install import steps; steps._write(steps.UNIT_FILE, steps.render_unit(steps.shoald_path()))"
     here.run("python", "-c", write)
     here.run("systemd-analyze", "verify", "shoald.service")
 

@@ -152,7 +152,9 @@ async def test_every_api_route_requires_an_authorized_certificate(tmp_path: Path
         hosts=[f"tcp://{host}"], tls_ca=str(authority.file), tls_cert=str(certificate), tls_key=str(key)
     )
     parts = (MagicMock(), MagicMock(), MagicMock())
-    alone: Any = SimpleNamespace(alone=True, identity=standalone_identity(), changed=asyncio.Event().wait)
+    alone: Any = SimpleNamespace(
+        is_standalone=True, identity=standalone_identity(), wait_for_change=asyncio.Event().wait
+    )
     tls = ApiTls(settings, alone, MagicMock())
     check = ApiAuthenticator(MagicMock(), tls).authenticate
     app = stub_handlers(api.create_api_app([*metrics.routes(*parts, MagicMock()), *_shared_routes(*parts)], check))

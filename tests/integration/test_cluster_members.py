@@ -286,8 +286,10 @@ def test_offline_role_changes_apply_and_force_new_cluster_drops_lost_managers() 
         for lost in (third, worker):
             lost.start()
             until(
-                lambda lost=lost: "it was removed" in swarm_error(lost), "it hears of it when it comes back", every=0.1
-            )  # type: ignore[misc]
+                lambda lost=lost: "it was removed" in swarm_error(lost),
+                "it hears of it when it comes back",
+                every=0.1,  # type: ignore[misc]
+            )
             lost.stop()  # together the two would form a quorum of the old group
         made.until_nodes(first, 2, managers=1)
 

@@ -20,9 +20,7 @@ from tests.harness.wait import until
 from worker.api.tunnel import usage
 
 # Point the dashboard at stub assets, because building the real ones needs Node.js.
-LAUNCH_SCRIPT = (
-    "import sys; from pathlib import Path; from common import dashboard; dashboard.FOLDER = Path(sys.argv.pop(1))\n"
-)
+LAUNCH_SCRIPT = "import sys; from pathlib import Path; from common.web import dashboard; dashboard.DIST_DIR = Path(sys.argv.pop(1))\n"
 LAUNCH_SCRIPT += "from shoal.__main__ import main; main()"
 
 

@@ -39,7 +39,12 @@ async def test_a_failed_open_leaves_nothing(monkeypatch: pytest.MonkeyPatch) -> 
         def fail(*_: object) -> None:
             raise OSError("no")
 
-        for module, name in ((plumbing, "_pair"), (plumbing, "_dress"), (plumbing, "_route"), (namespaces, "_check")):
+        for module, name in (
+            (plumbing, "_create_interface"),
+            (plumbing, "_configure_interface"),
+            (plumbing, "_set_default_routes"),
+            (namespaces, "_check_errno"),
+        ):
             with monkeypatch.context() as patch:
                 patch.setattr(module, name, fail)
                 with pytest.raises(OSError, match="no"):

@@ -24,13 +24,13 @@ import msgspec
 import structlog
 from aiohttp import web
 sys.path.insert(0, "")
-from common import http
+from common.api import http
 from common.errors import Unavailable
 from common.identity import Identity
 from common.identity.tls import Tls
-from manager.store.raft.joining import become_member, route
+from manager.store.raft.joining import become_member, join_route
 from manager.store.raft.log import RaftLog
-from manager.store.raft.node import Options
+from manager.store.raft.node import RaftOptions
 from manager.store.raft.peers import Peers
 from tests.harness.logs import Recorder
 from tests.harness.raft_group import node_id
@@ -39,16 +39,16 @@ async def main():
     structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))
     folder, port, leader, life = Path(sys.argv[1]), int(sys.argv[2]), sys.argv[3], sys.argv[4]
     identity = msgspec.json.decode(sys.stdin.readline(), type=Identity)
-    tls, app = Tls(identity), http.application()
+    tls, app = Tls(identity), http.create_application()
     app.router.add_route("*", "/{path:.*}", lambda request: handlers[request.path](request))
     runner = web.AppRunner(app, access_log=None)
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", port, ssl_context=tls.server).start()
     address = f"127.0.0.1:{runner.addresses[0][1]}"
     peers = Peers(identity.node_id, address, context=lambda: tls.client, identify=node_id)
-    options = Options(tick=0.02, snapshot_every=50, keep=5)
+    options = RaftOptions(tick=0.02, snapshot_every=50, keep=5)
     log = RaftLog(folder, identity.node_id, address=address, joins=bool(leader), keys=[bytes(32)], options=options, transport=peers)
-    handlers = {r.path: r.handler for r in [*peers.routes(), route(log, node_id)]}
+    handlers = {r.path: r.handler for r in [*peers.routes(), join_route(log, node_id)]}
     machine = Recorder()
     async with log.run(machine):
         print(address, flush=True)

@@ -30,11 +30,11 @@ _from_worker = msgspec.msgpack.Decoder(FromWorker | Mood)
 _from_manager = msgspec.msgpack.Decoder(FromManager | Mood)
 """,
     "worker/agent/connection.py": """
-_send = Link.send
+_send = ManagerConnection.send
 async def _talk(self, message):
     await _send(self, wire.Mood())
     await _send(self, message)
-Link.send = _talk
+ManagerConnection.send = _talk
 """,
     "manager/dispatcher/session.py": """
 _send = WorkerSession._send
@@ -55,8 +55,8 @@ _HANDLERS[m.Mood] = lambda state, message: None
 """,
     "manager/store/raft/core/election.py": """
 from manager.store.raft.core.messages import Mood
-_heartbeat = heartbeat
-def heartbeat(state):
+_heartbeat = broadcast_heartbeat
+def broadcast_heartbeat(state):
     for peer in state.peers:
         state.send(Mood(state.id, peer, state.term))
     _heartbeat(state)

@@ -11,16 +11,16 @@ IGNORE_SIGTERM_SCRIPT = "trap 'echo heard' TERM; echo ready; (sleep 100000 & wai
 WRITE_DEADLINE_SCRIPT = """
 import os, signal, sys, time  # a start of Python may take 20 seconds here
 from pathlib import Path
-from worker.storage.fencing.guard import WAKE
-from worker.storage.fencing.deadline_file import FILE, Term, packed
+from worker.storage.fencing.guard import WAKE_FIFO
+from worker.storage.fencing.deadline_file import DEADLINE_FILE, FencingDeadline, encode_deadlines
 from worker.runtime.cgroups import Cgroup
 
 group, pid, folder = Cgroup(sys.argv[1]), sys.argv[2], Path(sys.argv[3])
 folder.mkdir()
 (folder / "pid").write_text(pid)
-term = Term(40.0, 60.0, signal.SIGTERM, str(folder / "pid"), str(group.folder("pids")), str(group.thawing[0]))
-(folder / FILE).write_bytes(packed([time.clock_gettime(time.CLOCK_BOOTTIME)], [term]))
-os.mkfifo(folder / WAKE)
+term = FencingDeadline(40.0, 60.0, signal.SIGTERM, str(folder / "pid"), str(group.controller_dir("pids")), str(group.thaw_command[0]))
+(folder / DEADLINE_FILE).write_bytes(encode_deadlines([time.clock_gettime(time.CLOCK_BOOTTIME)], [term]))
+os.mkfifo(folder / WAKE_FIFO)
 """
 
 
