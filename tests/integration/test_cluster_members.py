@@ -286,9 +286,9 @@ def test_offline_role_changes_apply_and_force_new_cluster_drops_lost_managers() 
         for lost in (third, worker):
             lost.start()
             until(
-                lambda lost=lost: "it was removed" in swarm_error(lost),
+                lambda lost=lost: "it was removed" in swarm_error(lost),  # type: ignore[misc]
                 "it hears of it when it comes back",
-                every=0.1,  # type: ignore[misc]
+                every=0.1,
             )
             lost.stop()  # together the two would form a quorum of the old group
         made.until_nodes(first, 2, managers=1)
