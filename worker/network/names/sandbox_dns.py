@@ -71,7 +71,7 @@ class SandboxDns:
             self.resolver.remove_sandbox(after.id)
             self._vips.remove_sandbox(after.id)
             await self.open(after)
-        else:
+        elif self.resolver.is_serving(after.id):
             self.resolver.update_sandbox(after.id, self._build_config(after))
             self._vips.set_sandbox_networks(after.id, _network_ids(after))
         await self.resolver.flush()
