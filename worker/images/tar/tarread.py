@@ -6,6 +6,7 @@ third-party packages.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator
 
 from common.errors import InvalidArgument
@@ -251,10 +252,17 @@ def _parse_mtime(records: dict[bytes, bytes], digits: bytes) -> float:
     try:
         value = float(records[b"mtime"]) if records.get(b"mtime") else float(_parse_number(digits))
     except ValueError:
-        raise InvalidArgument("the archive's extended header has no number for 'mtime'") from None
+        value = math.nan
+    if math.isnan(value):
+        raise InvalidArgument("the archive's extended header has no number for 'mtime'")
     return min(max(value, -(1 << 33)), 1 << 34)
 
 
 def _parse_xattrs(records: dict[bytes, bytes]) -> dict[str, bytes]:
     prefix = PAX_XATTR_PREFIX.encode()
-    return {key[len(prefix) :].decode(): value for key, value in records.items() if key.startswith(prefix)}
+    try:
+        return {key[len(prefix) :].decode(): value for key, value in records.items() if key.startswith(prefix)}
+    except UnicodeDecodeError as error:
+        raise InvalidArgument(
+            f"the archive has an extended attribute name that is not UTF-8: {error.object[:60]!r}"
+        ) from None
