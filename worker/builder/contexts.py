@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+import re
 import stat
 from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from common.errors import InvalidArgument, Unsupported
@@ -93,7 +95,8 @@ def _is_tar(start: bytes) -> bool:
     if len(header) < BLOCK_SIZE or header.count(0) == BLOCK_SIZE:
         return len(header) == BLOCK_SIZE
     digits = header[148:156].strip(b" \0")
-    return digits.isdigit() and int(digits, 8) == sum(header) - sum(header[148:156]) + 8 * 32
+    is_octal = re.fullmatch(rb"[0-7]+", digits) is not None
+    return is_octal and int(digits, 8) == sum(header) - sum(header[148:156]) + 8 * 32
 
 
 async def _read_bare_dockerfile(start: bytes, rest: AsyncIterator[bytes]) -> str:
@@ -123,11 +126,13 @@ def _read_context_file(folder: Path, name: str) -> bytes | None:
         return None
     finally:
         os.close(root)
-    with os.fdopen(file, "rb") as opened:
-        try:
+    try:
+        with os.fdopen(file, "rb", closefd=False) as opened:
             data = opened.read(_MAX_FILE_SIZE + 1)
-        except IsADirectoryError:
-            return None
+    except IsADirectoryError:
+        return None
+    finally:
+        os.close(file)
     if len(data) > _MAX_FILE_SIZE:
         raise InvalidArgument(f"{name} is larger than {_MAX_FILE_SIZE} bytes")
     return data
@@ -144,7 +149,8 @@ def _drop_excluded(folder: Path, name: str) -> None:
             and not path.startswith(("/", ".."))
             and (folder / path).resolve().is_relative_to(folder.resolve())
         ):
-            (folder / path).unlink(missing_ok=True)
+            with suppress(IsADirectoryError):
+                (folder / path).unlink(missing_ok=True)
 
 
 async def fetch_remote(url: str) -> AsyncIterator[bytes]:
