@@ -62,7 +62,7 @@ def open_context(
     if place == "-":
         return _context_from_stream(_require_piped_stdin("context"), dockerfile)
     if dockerfile == "-":
-        text = _require_piped_stdin("Dockerfile").read(_MAX_DOCKERFILE_SIZE)
+        text = _read_dockerfile(_require_piped_stdin("Dockerfile"))
     if os.path.isdir(place):
         folder = ContextDirectory(place, "" if text is not None else dockerfile, text)
         return _context_from_directory(folder, further)._replace(folder=None if further else folder)
@@ -103,7 +103,18 @@ def _context_from_stream(file: BinaryIO, dockerfile: str) -> BuildContext:
         return BuildContext(chain([head], read_chunks(file)), dockerfile or "Dockerfile")
     if dockerfile:
         raise CliError("ambiguous Dockerfile source: both the context and -f are Dockerfiles")
-    return BuildContext(single_file_archive("Dockerfile", head + file.read(_MAX_DOCKERFILE_SIZE)), "Dockerfile")
+    return BuildContext(single_file_archive("Dockerfile", _read_dockerfile(file, head)), "Dockerfile")
+
+
+def _read_dockerfile(file: BinaryIO, head: bytes = b"") -> bytes:
+    """Return `head` followed by the rest of the stream. Raises CliError if the Dockerfile is too large."""
+    text = head + file.read(_MAX_DOCKERFILE_SIZE + 1 - len(head))
+    if len(text) > _MAX_DOCKERFILE_SIZE:
+        raise CliError(
+            f"the Dockerfile is larger than {_MAX_DOCKERFILE_SIZE >> 20} MiB: "
+            "move large content to files in the build context and COPY them"
+        )
+    return text
 
 
 def _context_from_archive(file: BinaryIO, path: str, dockerfile: str) -> BuildContext:
