@@ -101,7 +101,7 @@ class Lab:
     def each(self, work: Callable[[Host], object], hosts: Iterable[Host] | None = None) -> None:
         """Run `work` on several hosts concurrently. Raises the first error after all have finished."""
         with ThreadPoolExecutor(max_workers=16) as pool:
-            for future in [pool.submit(work, host) for host in hosts or self.hosts]:
+            for future in [pool.submit(work, host) for host in (self.hosts if hosts is None else hosts)]:
                 future.result()
 
     def load(self, archive: Path) -> None:
