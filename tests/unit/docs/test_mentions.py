@@ -10,11 +10,12 @@ MENTION = re.compile(r"(?<![\w./{-])(?:[a-z_0-9]+/)*[a-z_0-9]+\.py\b")
 
 def test_every_mentioned_module_exists() -> None:
     modules = [path for folder in SOURCES for path in (REPO / folder).rglob("*.py")]
-    known = {f"/{path.relative_to(REPO)}" for path in [*modules, *(REPO / "tests").rglob("*.py")]}
-    gone = [
+    others = [*(REPO / "tests").rglob("*.py"), *(REPO / "docs").glob("*.py")]
+    known = {f"/{path.relative_to(REPO)}" for path in [*modules, *others]}
+    missing = [
         f"{path.relative_to(REPO)}: {name}"
-        for path in [*modules, *(REPO / "docs").glob("*.md")]
+        for path in [*modules, *(REPO / "docs").rglob("*.md")]
         for name in MENTION.findall(path.read_text())
         if not any(other.endswith(f"/{name}") for other in known)
     ]
-    assert gone == []
+    assert missing == []
