@@ -97,16 +97,16 @@ def leader_components(
     replica = Replica(client, KEYS, store._machine, lambda *_: None)  # type: ignore[arg-type]
     replica.index = 1  # a snapshot is due
     return {
-        "autoscale/autoscaler.py": Autoscaler(store, context.dispatcher.query_loads).run,
-        "certificates/certifier.py": CertificateController(context).run,
-        "dispatcher/certainty.py": HeartbeatAcks(store, loop.time).run,
+        "controllers/autoscale/autoscaler.py": Autoscaler(store, context.dispatcher.query_loads).run,
+        "controllers/certificates/controller.py": CertificateController(context).run,
+        "dispatcher/heartbeat_acks.py": HeartbeatAcks(store, loop.time).run,
         "dispatcher/liveness.py": context.dispatcher.run,
-        "etcd/compactor.py": partial(Compactor(client, KEYS, log.election, store._machine, 1, 1).run, replica),  # type: ignore[arg-type]
-        "following.py": GitOpsController(context, away, loop.time).run,
-        "logins/keeper.py": CredentialRefresher(context, away, clock=loop.time).run,
+        "store/etcd/compactor.py": partial(Compactor(client, KEYS, log.election, store._machine, 1, 1).run, replica),  # type: ignore[arg-type]
+        "controllers/gitops.py": GitOpsController(context, away, loop.time).run,
+        "controllers/registry_credentials/refresher.py": CredentialRefresher(context, away, clock=loop.time).run,
         "loops/driver.py": LoopDriver(store, all_loops(vault=VAULT)).run,
-        "members.py": MembershipController(store, StandaloneGroup(NODE), clock=loop.time).run,
-        "notices/messenger.py": Notifier(context, away, loop.time).run,
+        "controllers/members.py": MembershipController(store, StandaloneGroup(NODE), clock=loop.time).run,
+        "controllers/notifications/notifier.py": Notifier(context, away, loop.time).run,
     }
 
 

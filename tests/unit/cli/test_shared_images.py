@@ -14,7 +14,7 @@ from cli.stack.request import build_deployment
 from common.composefile.load import Compose
 from common.composefile.normalize import LocalNode
 
-NODE: Any = SimpleNamespace(client=None, registry="r:5000", alone=True, here=LocalNode("n1", "one"))
+NODE: Any = SimpleNamespace(client=None, registry="r:5000", is_only_node=True, local_node=LocalNode("n1", "one"))
 DIGEST = "sha256:" + "1" * 64
 BUILT_IMAGE = ("r:5000/app:latest", DIGEST)
 

@@ -218,7 +218,7 @@ def test_service_addresses_include_routes_and_published_ports() -> None:
     here = port(3000, 3000, PublishMode="host", HostIP="127.0.0.1")
     urls = ["https://web.shop.localhost", "https://shop.example.com/api"]
     service = {"Endpoint": {"Ports": [*ports, here]}, "URLs": urls}
-    alone: Any = SimpleNamespace(alone=True, client=SimpleNamespace(host="localhost", is_local=True))
+    alone: Any = SimpleNamespace(is_only_node=True, client=SimpleNamespace(host="localhost", is_local=True))
     assert [*service_addresses(alone, service)] == [
         *urls,
         *(
@@ -229,7 +229,7 @@ def test_service_addresses_include_routes_and_published_ports() -> None:
             "http://localhost:8080",
         ),
     ]
-    one_of_many: Any = SimpleNamespace(alone=False, client=SimpleNamespace(host="10.0.0.1", is_local=False))
+    one_of_many: Any = SimpleNamespace(is_only_node=False, client=SimpleNamespace(host="10.0.0.1", is_local=False))
     found = [*service_addresses(one_of_many, service)]
     assert (found[0], *found[2:4]) == (urls[1], "https://10.0.0.1:443", "port 3000/tcp of its tasks' nodes")
 
@@ -264,7 +264,7 @@ def test_services_that_share_a_build_are_built_once(tmp_path: Path, monkeypatch:
     monkeypatch.setattr(
         images, "_push_image", lambda _, image, *__: calls.append(("push", image)) or (image, "sha256:1")
     )
-    node: Any = SimpleNamespace(client=client, registry="r:5000", alone=True)
+    node: Any = SimpleNamespace(client=client, registry="r:5000", is_only_node=True)
     project = Project("s", Compose({"services": services, "secrets": {}, "configs": {}}, ""), [])
     found = images.build_project_images(node, project, StatusLines(()))
     assert {name: image for name, (image, _) in found.items()} == {

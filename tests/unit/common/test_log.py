@@ -6,12 +6,12 @@ import sys
 
 NODE_FIELD_SCRIPT = """
 import structlog
-from common.log import configure, of_node
+from common.log import configure, set_log_node
 configure("info", "shoald")
 log = structlog.get_logger()
-of_node("n1")
+set_log_node("n1")
 log.info("own")
-of_node("n2")
+set_log_node("n2")
 log.info("later")
 log.info("other", node="n9")
 """

@@ -46,7 +46,7 @@ def test_forked_child_before_exec_is_not_mistaken_for_the_daemon() -> None:
             return ["python", "-m", "shoal", "daemon"]
 
     one = object.__new__(Host)
-    one.group = SimpleNamespace(own=lambda: [Same(7, 2000), Same(30_000, 1000)])
+    one.group = SimpleNamespace(direct_processes=lambda: [Same(7, 2000), Same(30_000, 1000)])
     found = one.shoald
     assert found is not None
     assert found.pid == 30_000

@@ -62,15 +62,15 @@ async def node_metrics(folder: Path, identity: Identity, refused: int = 0, certi
     async def empty_response(*_: object, **__: object) -> bytes:
         return b""
 
-    doctor = SimpleNamespace(repairs={}, looks=0, left=2)
+    doctor = SimpleNamespace(repairs={}, comparison_count=0, unrepaired_count=2)
     engine: Any = SimpleNamespace(
         settings=Settings(root=folder, tls_cert=certificate),
         containers=SimpleNamespace(list=list),
         images=SimpleNamespace(count=int),
         networks=SimpleNamespace(doctor=doctor, web=WebProxy(folder, folder, lambda port: "")),
     )
-    manager: Any = SimpleNamespace(ask=empty_response)
-    membership: Any = SimpleNamespace(manages=True, identity=identity)
+    manager: Any = SimpleNamespace(call=empty_response)
+    membership: Any = SimpleNamespace(runs_manager=True, identity=identity)
     app = http.create_application()
     app[http.ERROR_COUNTS][404] += refused
     made = workers.MetricsEndpoint(

@@ -17,14 +17,14 @@ async def main():
     pieces = [bytes(50_000) for _ in range(1000)]
     kept, pieces[:] = pieces[::100], []  # what stays lies between what goes
     before = own()
-    memory._PERIOD = 0.0
-    giving = asyncio.create_task(memory.give_back())
+    memory._TRIM_INTERVAL = 0.0
+    giving = asyncio.create_task(memory.trim_heap_periodically())
     while before - own() < 30_000:  # KiB
         await asyncio.sleep(0.001)
     giving.cancel()
     assert len(kept) == 10
 
-memory.keep_together()
+memory.limit_malloc_arenas()
 asyncio.run(main())
 """
 

@@ -41,7 +41,7 @@ class FakePeerManagers:
     def leader(self) -> str | None:
         return self.leading
 
-    async def pass_on(self, nodes: Sequence[str], limit: float) -> None:
+    async def forward_heartbeats(self, nodes: Sequence[str], limit: float) -> None:
         if self.cut:
             raise Unavailable("cut off")
         self.told.append([*nodes])

@@ -36,7 +36,7 @@ class FakeDispatcher:
     def __init__(self) -> None:
         self.findings = [Finding(level=ERROR, topic="clock", text="late"), DISK]
 
-    async def examine(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
+    async def check_node_network(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
         if node_id != "n1":
             return wire.NetworkReport(id="")
         return wire.NetworkReport(id="", findings=self.findings, ended=1.0)
