@@ -13,7 +13,7 @@ from pathlib import Path
 from common.errors import InvalidArgument
 from common.net import tls_trust
 from worker.runtime.base import LogLine
-from worker.runtime.logdrivers.base import SEVERITIES, LogSource, bool_option, line_text, split_long_lines
+from worker.runtime.logdrivers.base import FALSE_VALUES, SEVERITIES, LogSource, line_text, split_long_lines
 from worker.runtime.logdrivers.connection import LogServerAddress, LogServerConnection, parse_address
 
 OPTIONS = (
@@ -110,6 +110,7 @@ def _tls_context(options: Mapping[str, str]) -> ssl.SSLContext:
         named = ", ".join(filter(None, files))
         missing = next((file for file in files if file and not Path(file).exists()), "")
         raise InvalidArgument(f"the log driver's certificates cannot be used: {missing or named}: {error}") from None
-    if bool_option(options, "syslog-tls-skip-verify"):
+    # Docker treats any value as true, so values such as "yes" must keep working.
+    if options.get("syslog-tls-skip-verify", "").lower() not in FALSE_VALUES:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context

@@ -4,7 +4,6 @@ import ssl
 
 import pytest
 
-from common.errors import InvalidArgument
 from worker.runtime.logdrivers.syslog import _tls_context
 
 
@@ -14,12 +13,7 @@ def test_certificate_is_verified_if_skip_verify_is_false(value: str) -> None:
     assert (context.verify_mode, context.check_hostname) == (ssl.CERT_REQUIRED, True)
 
 
-@pytest.mark.parametrize("value", ["true", "1"])
+@pytest.mark.parametrize("value", ["true", "1", "yes"])
 def test_certificate_is_not_verified_if_skip_verify_is_true(value: str) -> None:
     context = _tls_context({"syslog-tls-skip-verify": value})
     assert (context.verify_mode, context.check_hostname) == (ssl.CERT_NONE, False)
-
-
-def test_skip_verify_must_be_a_boolean() -> None:
-    with pytest.raises(InvalidArgument, match=r"syslog-tls-skip-verify.*use true or false"):
-        _tls_context({"syslog-tls-skip-verify": "never"})
